@@ -2,7 +2,6 @@
  * Loaded before each test file. It marks the file as the owner of its labs, announces the start of each test, and
  * reports what keeps the process alive after the last one.
  */
-import { writeSync } from "node:fs";
 import { relative } from "node:path";
 import { after, beforeEach } from "node:test";
 import { ownLabs } from "../../src/lab/owner.ts";
@@ -25,8 +24,8 @@ setInterval(() => {
 }, 1_000).unref();
 
 beforeEach((context) => {
-  // Write synchronously, or a test that blocks the event loop would never be named.
-  if ("fullName" in context) writeSync(2, encodeEvent({ type: "test-began", name: context.fullName }));
+  // Unlike the reporter, this writes at once if the pipe has room, and so names a test that blocks the event loop.
+  if ("fullName" in context) process.stderr.write(encodeEvent({ type: "test-began", name: context.fullName }));
 });
 
 after(() => {

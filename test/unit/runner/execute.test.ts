@@ -85,6 +85,13 @@ test("a test or a process that hangs fails", async () => {
   assert.match((await run([hangs], { timeoutMs: 100 })).summary, /timed out after 0.1 s.*1 failed$/s);
 });
 
+test("a test that fills the pipe to the runner fails no later one", async () => {
+  const floods = `after(() => process.kill(process.ppid, "SIGCONT"));
+    test("a", () => { process.kill(process.ppid, "SIGSTOP"); console.error("x".repeat(2 ** 22)); });
+    test("b", () => {});`;
+  assert.deepEqual((await run([floods])).types, [["passed", "passed"]]);
+});
+
 test("a program counts as one test, by its exit status", async () => {
   assert.equal((await run([], { command: ["true"] })).ok, true);
   assert.match((await run([], { command: ["sh", "-c", "echo why; exit 1"] })).summary, /status 1\s+why.*1 failed$/s);
