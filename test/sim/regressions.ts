@@ -2011,4 +2011,18 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { program: "server" }, wait: 40 },
     ],
   },
+  "a twin that is created during the running one's update keeps waiting if that is rolled back": {
+    seed: 9500445,
+    stack: {
+      a: { mount: "shared volume", stay: true, onFailure: "rollback" },
+      b: { mount: "shared volume", stay: true, onFailure: "rollback", twin: true },
+    },
+    steps: [
+      { do: "remove", service: "a" },
+      { do: "edit all and deploy", wait: 0 },
+      { do: "update --force", service: "a", wait: 4 },
+      { fault: "late disk", host: "a", seconds: 1 },
+      { do: "scale", service: "a", replicas: 1 },
+    ],
+  },
 };

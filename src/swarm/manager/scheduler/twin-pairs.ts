@@ -12,6 +12,7 @@ import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { ReconcileLoop } from "../loop.ts";
+import { rolloutOf } from "../orchestrator/rollouts/record.ts";
 import { isUpdateUnderWay } from "../orchestrator/updates/update-status.ts";
 import { isOnNode, stateOf } from "../tasks.ts";
 import { isScaledToZero } from "../volume-moves/first-restore.ts";
@@ -60,6 +61,13 @@ function gainsStorageOf(other: Task, before: Task | undefined, after: Task): boo
   return possibleCommonMounts(after, other).some((mount) => !had.includes(mount));
 }
 
+/** Whether an update that may still be rolled back has made the service identical to `task`. */
+const isBecomingLike = (task: Task, service: Service, view: Reader): boolean =>
+  service.previousSpec !== undefined &&
+  (isUpdateUnderWay(service) || !rolloutOf(service, view).passed) &&
+  isSameWorkload(task, modelTask(service)) &&
+  !isSameWorkload(task, modelTask({ ...service, spec: service.previousSpec }));
+
 /** Returns the pair of a changed service and another one, if they have one after the change. */
 function pairAfter(before: Service | undefined, after: Service, other: Service, view: Reader): TwinPair | undefined {
   const pair = twinPairOf(allTwinPairs(view), after.id, other.id);
@@ -90,7 +98,7 @@ function pairAfter(before: Service | undefined, after: Service, other: Service, 
   // that is reconfigured.
   const isReconfigured = old && !isSameWorkload(old, own) && (arrives || secondId === after.id || earlier > 0);
   // The deploy has reached both twins. A comparison after the running one's automatic rollback would end the wait.
-  if (pair && isReconfigured && !gainsStorage && isSameWorkload(own, theirs))
+  if (pair ? isReconfigured && !gainsStorage && isSameWorkload(own, theirs) : isBecomingLike(own, other, view))
     return create(TwinPairSchema, { firstId, secondId });
   const unsettledChanges = earlier + (!pair || gainsStorage || isReconfigured ? 1 : 0);
   return create(TwinPairSchema, { firstId, secondId, unsettledChanges });
