@@ -21,6 +21,7 @@ import { openArchive } from "../../../src/runtime/images/archive.ts";
 import { parseConfig, parseIndex, parseManifest } from "../../../src/runtime/images/manifest.ts";
 import { parseChallenge } from "../../../src/runtime/registry/auth-challenge.ts";
 import { resolveUser } from "../../../src/runtime/spec/user.ts";
+import { validTaskStatus } from "../../../src/swarm/manager/reports/validate.ts";
 import { roundCount } from "../../support/long-form.ts";
 import { paxHeader, paxRecord, tarBlock } from "../../support/tar-blocks.ts";
 import type { Target } from "../gossip/fuzz-targets.ts";
@@ -73,7 +74,7 @@ const status = create(TaskStatusSchema, {
   portStatus: { ports: [{ protocol: 1, publishMode: 1, targetPort: 80 }] },
 });
 
-/** A message that decodes is stored, and must then be fit for every list of the API. */
+/** A message that the manager accepts is stored, and must then be fit for every list of the API. */
 function rendered(render: () => unknown): string {
   assert.doesNotThrow(() => JSON.stringify(render()), Error);
   return "rendered";
@@ -183,9 +184,11 @@ const targets: Record<string, Target> = {
     },
   },
   "task-status": {
-    seeds: [Buffer.from(toBinary(TaskStatusSchema, status))],
+    seeds: [status, create(TaskStatusSchema, { timestamp: { seconds: 2n ** 53n } })].map((seed) =>
+      Buffer.from(toBinary(TaskStatusSchema, seed)),
+    ),
     run(bytes) {
-      const task = create(TaskSchema, { status: fromBinary(TaskStatusSchema, bytes) });
+      const task = create(TaskSchema, { status: validTaskStatus(fromBinary(TaskStatusSchema, bytes)) });
       return rendered(() => taskToJson(task));
     },
   },
