@@ -241,7 +241,12 @@ export class UntidyHost {
         const count = running.stdout.split("\n").filter(Boolean).length;
         if (replicas !== `${count}/${count}` || update.stdout === "updating")
           assert.fail(
-            `${name}: ${replicas} ${update.stdout}\n${(await this.docker("service", "ps", "--no-trunc", name)).stdout}`,
+            [
+              `${name}: ${replicas} ${update.stdout}`,
+              (await this.docker("service", "ps", "--no-trunc", name)).stdout,
+              (await this.docker("ps", "-a", "-f", "is-task=true")).stdout,
+              ...this.history,
+            ].join("\n"),
           );
       }
       return true;
