@@ -2025,4 +2025,18 @@ export const regressions: Record<string, Scenario> = {
       { do: "scale", service: "a", replicas: 1 },
     ],
   },
+  "a near twin that was placed with a warning stays when the deploy makes the two identical": {
+    seed: 1039224254,
+    stack: { a: { mount: "shared volume", stay: true }, b: { mount: "shared volume", stay: true, twin: true } },
+    steps: [
+      { do: "scale", service: "b", replicas: 0, wait: 4 },
+      { do: "scale", service: "b", replicas: 1, wait: 15 },
+      { do: "edit all and deploy" },
+      { do: "change the volume", service: "a" },
+      { do: "edit all and deploy" },
+      { do: "rollback", service: "a", wait: 4 },
+      { do: "scale", service: "a", replicas: 0, wait: 0 },
+      { do: "deploy the first file" },
+    ],
+  },
 };

@@ -60,22 +60,39 @@ const twinsTakeTurns: Invariant = (swarm, fail) => {
         identicalAt.set(pairOf(service.id, other.id), swarm.now);
     }
   });
-  swarm.onAssignment(({ id }) => assignedAt.set(id, swarm.now));
+  const isMidDeploy = (pair: string, placedAt: number) => {
+    const changedAt = identicalAt.get(pair) ?? -Infinity;
+    return changedAt <= placedAt && placedAt < changedAt + DEPLOY_MS;
+  };
+  /** Each task that was placed beside a running near twin, with that one's service. It may start without waiting. */
+  const admitted = new Set<string>();
+  swarm.onAssignment((task) => {
+    assignedAt.set(task.id, swarm.now);
+    for (const other of swarm.running.map((container) => swarm.taskOf(container))) {
+      const isNearTwin = !isDeepStrictEqual(containerSpecOf(task.spec)?.env, containerSpecOf(other.spec)?.env);
+      const isBeside = other.nodeId === task.nodeId && mountSourceOf(other) === mountSourceOf(task);
+      if (isNearTwin && isBeside && !isMidDeploy(pairOf(task.serviceId, other.serviceId), swarm.now))
+        admitted.add(pairOf(task.id, other.serviceId));
+    }
+  });
   swarm.onContainer("start", (container, task) => {
     for (const running of swarm.running) {
       const other = swarm.taskOf(running);
       const pair = pairOf(task.serviceId, other.serviceId);
       if (other.serviceId === task.serviceId || running.host !== container.host || sideBySide.has(pair)) continue;
-      if (!isDeepStrictEqual(running.mounts, container.mounts)) continue;
+      if (!isDeepStrictEqual(running.mounts, container.mounts)) {
+        // Services that run on different volumes are no longer twins.
+        identicalAt.delete(pair);
+        continue;
+      }
       sideBySide.add(pair);
+      if (admitted.has(pairOf(other.id, task.serviceId))) continue;
       if (![task, other].every((writer) => hasSingleWriter(swarm.intentOf(writer).definition))) continue;
       const placedAt = assignedAt.get(task.id) ?? 0;
-      const changedAt = identicalAt.get(pair) ?? -Infinity;
       // A service that becomes a twin by a later update was a near twin when the task was placed.
       const isTwin =
         isDeepStrictEqual(describeWork(running), describeWork(container)) && swarm.timesOf(other).created <= placedAt;
-      const isMidDeploy = changedAt <= placedAt && placedAt < changedAt + DEPLOY_MS;
-      if (isTwin || isMidDeploy) fail(`${taskName(task)} starts beside its twin ${taskName(other)}`);
+      if (isTwin || isMidDeploy(pair, placedAt)) fail(`${taskName(task)} starts beside its twin ${taskName(other)}`);
     }
   });
 };
