@@ -2039,4 +2039,33 @@ export const regressions: Record<string, Scenario> = {
       { do: "deploy the first file" },
     ],
   },
+  "a job's second slot spreads while its first one waits for the node with the volume": {
+    seed: 1039225073,
+    stack: {
+      a: {
+        replicas: 2,
+        program: "slow one-shot",
+        healthCheck: true,
+        grace: 70,
+        mount: "shared volume",
+        constraint: "node.hostname==w1",
+      },
+      b: {
+        mode: "job",
+        replicas: 2,
+        mount: "shared volume",
+        constraint: "node.labels.zone==east",
+        platform: "arm64",
+        stay: true,
+        after: true,
+      },
+    },
+    steps: [
+      { do: "scale", service: "a", replicas: 0 },
+      { do: "move volumes off", host: "m2", wait: 0.05 },
+      { do: "change the secret and deploy" },
+      { do: "edit and deploy", service: "a", change: { healthCheck: false }, wait: 0.05 },
+      { do: "edit and deploy", service: "b", change: { program: "never healthy", mistyped: true } },
+    ],
+  },
 };
