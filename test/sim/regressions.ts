@@ -2068,4 +2068,20 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit and deploy", service: "b", change: { program: "never healthy", mistyped: true } },
     ],
   },
+  "an earlier rollback's completion does not pass a later rollback to the same spec": {
+    seed: 1039225654,
+    stack: { a: { replicas: 1, onFailure: "rollback", rollback: { parallelism: 1 } } },
+    historyLimit: 0,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mistyped: false }, wait: 15 },
+      { do: "deploy", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
+      { fault: "leader change", wait: 4 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes later" }, wait: 4 },
+      { fault: "container crash", host: "a" },
+      { do: "edit and deploy", service: "a", change: { program: "crashes later" }, wait: 40 },
+      { do: "scale", service: "a", replicas: 1 },
+      { do: "deploy" },
+    ],
+  },
 };

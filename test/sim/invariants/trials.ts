@@ -176,7 +176,10 @@ export function passedAt(swarm: Observer, service: Service): number {
       ) &&
     swarm.slotsOf(service).every((slot) => swarm.timesOf(slot.at(-1) as Task).created >= since) &&
     tasks.every((other) => swarm.timesOf(other).created <= swarm.timesOf(task).ended);
-  const hasCompleted = [COMPLETED, ROLLBACK_COMPLETED].includes(service.updateStatus?.state ?? 0);
+  // `service` may be a state from an earlier rollout of the same spec.
+  const hasCompleted =
+    [COMPLETED, ROLLBACK_COMPLETED].includes(service.updateStatus?.state ?? 0) &&
+    statesOfRollout(swarm, service).includes(service);
   if (hasCompleted || tasks.some((task) => hasLasted(task) || hasSucceeded(task))) known.set(key, swarm.now);
   return known.get(key) ?? Infinity;
 }
