@@ -2084,4 +2084,13 @@ export const regressions: Record<string, Scenario> = {
       { do: "deploy" },
     ],
   },
+  "a broken replica's failure does not count while working ones wait for the prerequisite": {
+    seed: 1,
+    stack: { a: {}, b: { replicas: 3, restart: "none", after: true } },
+    steps: [
+      { fault: "container crash", host: "b" },
+      { do: "edit and deploy", service: "b", change: { program: "crashes while starting" }, wait: 6 },
+      { outside: "a dependency is down", service: "a", seconds: 10 },
+    ],
+  },
 };

@@ -9,7 +9,7 @@ import { isStateful } from "../../../volumes/storage.ts";
 import { isDesiredRunning, isGlobal, isLost, isOver, isRefused, stateOf } from "../../tasks.ts";
 import { hasWorkedFor, type OrchestratorInputs } from "../inputs.ts";
 import { mayStillRun } from "../moves/failover.ts";
-import { isOutdated, isUp, updateOf } from "../slots/causes.ts";
+import { isOutdated, isUp, updateObstacle, updateOf } from "../slots/causes.ts";
 import { getsNewTask } from "../slots/eligibility.ts";
 import { isOccupied, type OccupiedSlot, type Slot, taskOf } from "../slots/slot.ts";
 import { keepsCrashingWithin } from "../tasks/crashes.ts";
@@ -46,6 +46,10 @@ export function isWorkingAndOutdated(slot: Slot, world: OrchestratorInputs): boo
   if (slot.phase !== "interrupted") return slot.update === "due" && isWorking(slot, world);
   return updateOf(slot.last, world) === "due" && !failsEveryTrial(slot.last, world);
 }
+
+/** Whether the slot works, and its update waits for the service's prerequisite. */
+export const isWorkingAndHeldBack = (slot: Slot, world: OrchestratorInputs): boolean =>
+  slot.update === "waiting" && updateObstacle(world) !== undefined && isWorking(slot, world);
 
 /** The working slots that may be updated only once they get a place in the batch, or the trial is passed. */
 export const slotsAwaitingTrial = (slots: readonly Slot[], world: OrchestratorInputs): Slot[] =>

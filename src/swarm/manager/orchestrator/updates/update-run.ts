@@ -27,7 +27,13 @@ import {
 import { dataWaitText } from "./excluded-data.ts";
 import { rolledBack, skippedVersionWarnings } from "../rollouts/rollback-target.ts";
 import { maxOf } from "../../../../base/collections/list.ts";
-import { isInBatch, isStillUnplaced, isWorkingAndOutdated, slotsAwaitingTrial } from "../rollouts/batch.ts";
+import {
+  isInBatch,
+  isStillUnplaced,
+  isWorkingAndHeldBack,
+  isWorkingAndOutdated,
+  slotsAwaitingTrial,
+} from "../rollouts/batch.ts";
 import { isGuarded, isOnTrial, trialMs } from "../rollouts/record.ts";
 
 /** The status explains a wait for the trial once it has lasted this long. */
@@ -170,7 +176,9 @@ export class UpdateRun {
       if (this.#alreadyBroken.has(key)) this.#deferred.set(key, exited);
       else exits.set(key, exited);
     }
-    const defers = () => isGuarded(world.service) && slots.some((slot) => isWorkingAndOutdated(slot, world));
+    const defers = () =>
+      isGuarded(world.service) &&
+      slots.some((slot) => isWorkingAndOutdated(slot, world) || isWorkingAndHeldBack(slot, world));
     if (this.#deferred.size > 0 && !defers()) {
       for (const [key, exited] of this.#deferred) if (!exits.has(key)) exits.set(key, exited);
       this.#deferred.clear();
