@@ -2093,4 +2093,13 @@ export const regressions: Record<string, Scenario> = {
       { outside: "a dependency is down", service: "a", seconds: 10 },
     ],
   },
+  "a node that leaves while an unhealthy task drains does not shorten the drain": {
+    seed: 1,
+    stack: { a: { healthCheck: true, network: true, serves: "clients", constraint: "node.hostname==w1" } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: true } },
+      { outside: "the old versions stop working", service: "a", how: "is never healthy", wait: 1 },
+      { do: "rejoin", host: "w1" },
+    ],
+  },
 };

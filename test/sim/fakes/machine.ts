@@ -48,6 +48,8 @@ export interface SimContainer {
   /** What it was announced with, and when it was last withdrawn. */
   generation?: TaskGeneration | undefined;
   withdrawnAt?: number;
+  /** Its first withdrawal since it was last announced. */
+  unlistedAt?: number | undefined;
 }
 
 export interface ContainerEvent {
@@ -193,6 +195,7 @@ export class SimMachine {
   setActivity(container: SimContainer, activity: string, generation: TaskGeneration | undefined): void {
     if (container.status !== "running") return;
     container.generation ??= generation;
+    container.unlistedAt = activity === "active" ? undefined : (container.unlistedAt ?? this.#time.steady());
     if (activity === "active") this.events.emit({ action: "announce", container });
     else container.withdrawnAt = this.#time.steady();
   }

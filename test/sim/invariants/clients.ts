@@ -14,12 +14,13 @@ const othersInSlot = (swarm: Observer, container: SimContainer): SimContainer[] 
 
 export const drainingIsBounded: Invariant = (swarm, fail) =>
   swarm.onContainer("kill", (container, task) => {
-    const { withdrawnAt = swarm.now, request } = container;
+    const { withdrawnAt = swarm.now, unlistedAt = swarm.now, request } = container;
     const serves = request.config.Cmd?.[1];
     if (!serves || task.networks.length === 0) return;
     const ms = Math.ceil(swarm.now - withdrawnAt);
     const report = (why: string) => fail(`${taskName(task)} is signalled ${ms} ms after its withdrawal, ${why}`);
-    if (ms < DOCKER_MS) report("sooner than on Docker");
+    // A second withdrawal, as by a node that leaves during the drain, changes nothing for the clients.
+    if (Math.ceil(swarm.now - unlistedAt) < DOCKER_MS) report("sooner than on Docker");
     if (ms <= DOCKER_MS + SLACK_MS || swarm.cluster.faultyUntil >= withdrawnAt) return;
 
     const hasRun = ({ startedAt = Infinity }: SimContainer) => startedAt < swarm.now - SLACK_MS;
