@@ -112,4 +112,5 @@ for (const [name, visitor] of Object.entries(visitors)) {
       await docker("service", "update", "--quiet", "--force", "--no-resolve-image", "shop");
   });
   console.log(`${name}: ${failures.length} of ${sent} POSTs failed in ${RELEASES} releases`);
+  for (const failure of failures) console.log(`  ${failure}`);
 }
