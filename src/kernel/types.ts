@@ -434,6 +434,8 @@ export interface ConntrackFlow {
   readonly dstPort: number;
   /** Whether a reply has been seen (IPS_SEEN_REPLY). */
   readonly replied: boolean;
+  /** Whether a TCP connection has ended, with a reset or a FIN from each side. Its entry stays for up to two minutes. */
+  readonly closed: boolean;
 }
 
 export interface Conntrack extends Disposable {

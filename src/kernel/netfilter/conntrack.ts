@@ -41,6 +41,11 @@ const CTA_PROTO_SRC_PORT = 2;
 const CTA_PROTO_DST_PORT = 3;
 const CTA_STATUS = 3;
 const IPS_SEEN_REPLY = 1 << 1;
+const CTA_PROTOINFO = 4;
+const CTA_PROTOINFO_TCP = 1;
+const CTA_PROTOINFO_TCP_STATE = 1;
+/** LAST_ACK, TIME_WAIT and CLOSE of enum tcp_conntrack. */
+const CLOSED_TCP_STATES = [6, 7, 8];
 const CTA_STATS_GLOBAL_ENTRIES = 1;
 const CTA_STATS_DROP = 10;
 const CTA_STATS_EARLY_DROP = 11;
@@ -163,6 +168,7 @@ function flowOf(entry: NetlinkAttributes): ConntrackFlow {
   const orig = nested(entry, CTA_TUPLE_ORIG);
   const ip = nested(orig, CTA_TUPLE_IP);
   const proto = nested(orig, CTA_TUPLE_PROTO);
+  const tcp = nested(nested(entry, CTA_PROTOINFO), CTA_PROTOINFO_TCP);
   const address = (v4: number, v6: number) => {
     const bytes = ip.get(v4) ?? ip.get(v6);
     return bytes ? fromBytes(bytes) : "";
@@ -174,6 +180,7 @@ function flowOf(entry: NetlinkAttributes): ConntrackFlow {
     srcPort: proto.get(CTA_PROTO_SRC_PORT)?.readUInt16BE() ?? 0,
     dstPort: proto.get(CTA_PROTO_DST_PORT)?.readUInt16BE() ?? 0,
     replied: ((entry.get(CTA_STATUS)?.readUInt32BE() ?? 0) & IPS_SEEN_REPLY) !== 0,
+    closed: CLOSED_TCP_STATES.includes(tcp.get(CTA_PROTOINFO_TCP_STATE)?.readUInt8() ?? 0),
   };
 }
 

@@ -198,8 +198,9 @@ export class StaleConnectionReaper {
         ...(twins.length > 0 ? await conntrack.take({ family: 6, replySrc: twins }) : []),
       ];
       if (!isOpen()) return [];
-      // An unreplied connection goes to another task when the SYN is retransmitted.
-      const streams = flows.filter(({ protocol, replied }) => protocol === IPPROTO_TCP && replied);
+      // An unreplied connection goes to another task when the SYN is retransmitted. The port of a closed one
+      // may belong to a new connection by now.
+      const streams = flows.filter(({ protocol, replied, closed }) => protocol === IPPROTO_TCP && replied && !closed);
       // A namespace without NAT has no conntrack entries, so check its sockets too.
       return [...streams, ...tcpConnectionsTo(ns, new Set([...addresses, ...twins]))];
     });

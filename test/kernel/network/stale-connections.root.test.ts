@@ -1,13 +1,16 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import type { AddressInfo } from "node:net";
+import { writeFileSync } from "node:fs";
+import type { AddressInfo, Socket } from "node:net";
 import { type TestContext, test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { systemClock } from "../../../src/base/time/clock.ts";
+import { openConntrack } from "../../../src/kernel/netfilter/conntrack.ts";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
 import { tcpConnectionsTo } from "../../../src/kernel/sockets/sockdiag.ts";
 import { tcpConnectIn } from "../../../src/kernel/sockets/socket.ts";
+import type { Conntrack, ConntrackFilter } from "../../../src/kernel/types.ts";
 import { tcpListenerIn } from "../../support/listener.ts";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
 import { StaleConnectionReaper } from "../../../src/network/datapath/stale-connections.ts";
@@ -100,3 +103,42 @@ test("a replacement aborts the attempts to reach its predecessor, and no establi
   assert.equal((await once(attempt, "error"))[0].code, "ECONNABORTED");
   assert.equal(tcpConnectionsTo(ns, new Set([TASK])).length, 1);
 });
+
+for (const end of ["end", "resetAndDestroy"] as const) {
+  test(`a sweep spares a new connection from the port of one that the task has closed with ${end}()`, async (t) => {
+    const { ns, removeTask } = await container(t);
+    const [VIP, OTHER] = ["127.0.0.10", "127.0.0.6"];
+    const server = await tcpListenerIn(ns, "0.0.0.0", 80);
+    t.after(() => server.close());
+    ns.run(() => writeFileSync("/proc/sys/net/ipv4/ip_local_port_range", "20000 20000"));
+    const connectVia = (backend: string) => {
+      const input = `flush ruleset
+        table ip t { chain deal { type nat hook output priority -100; ip daddr ${VIP} dnat to ${backend}; }; }`;
+      ns.run(() => execFileSync("nft", ["-f", "-"], { input }));
+      const client = tcpConnectIn(ns, VIP, 80).on("error", () => {});
+      t.after(() => client.destroy());
+      return client.resume();
+    };
+    server.on("connection", (socket: Socket) => {
+      socket.on("error", () => {}).unref();
+      if (socket.localAddress === TASK) socket[end]();
+    });
+    const old = connectVia(TASK);
+    await new Promise((resolve) => old.once("close", resolve));
+
+    using conntrack = openConntrack(ns);
+    const { take } = conntrack;
+    // Connects between the deletion of the old entry and the abort of its socket.
+    t.mock.method(Object.getPrototypeOf(conntrack), "take", async function (this: Conntrack, filter: ConntrackFilter) {
+      const flows = await take.call(this, filter);
+      assert.equal(flows.length, 1);
+      await once(connectVia(OTHER), "connect");
+      return flows;
+    });
+    await removeTask();
+    assert.deepEqual(
+      tcpConnectionsTo(ns, new Set([VIP])).map(({ srcPort }) => srcPort),
+      [20000],
+    );
+  });
+}

@@ -256,7 +256,7 @@ test("a socket waiting on a removed task is aborted immediately; an unreplied on
 
   const flows = await conntrack.take({ family: 4, replySrc: ["10.0.1.4", "10.0.1.5"] });
   const { localPort } = waiting;
-  const tuple = { protocol: 6, src: "10.0.1.3", dst: "10.0.1.2", dstPort: 80 };
+  const tuple = { protocol: 6, src: "10.0.1.3", dst: "10.0.1.2", dstPort: 80, closed: false };
   assert.deepEqual(
     flows.find(({ replied: answered }) => answered),
     { ...tuple, srcPort: localPort, replied: true },
