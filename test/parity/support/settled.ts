@@ -72,10 +72,9 @@ async function assertIdle(swarm: ScenarioSwarm, stack: string): Promise<string[]
     [],
   );
   // A container that outlives its task is an outcome, but one of a removed service or task is yet to be stopped.
+  const listed = tasks.filter(({ ServiceID }) => services.some(({ ID }) => ID === ServiceID));
   assert.deepEqual(
-    observed.filter(
-      ({ id, service }) => !services.some(({ Spec }) => Spec.Name === service) || !tasks.some(({ ID }) => ID === id),
-    ),
+    observed.filter(({ id }) => !listed.some(({ ID }) => ID === id)),
     [],
   );
   for (const id of running)
