@@ -5,6 +5,7 @@ import { openRtnl } from "../../src/kernel/rtnl.ts";
 import type { NetNs } from "../../src/kernel/types.ts";
 import { runCommand } from "../../src/lab/process.ts";
 import type { TestLab } from "./lab.ts";
+import { setOffload } from "./offload.ts";
 
 export const publicIp = (last: number): string => `203.0.113.${last}`;
 
@@ -45,6 +46,9 @@ export class Internet implements Disposable {
       up: true,
       peer: { name: "eth0", ns },
     });
+    // A real card completes the checksums before a router sees the packet. A veth does not, and NAT then corrupts the
+    // outer checksum of a tunnelled TCP segment.
+    setOffload(ns, false);
     await shellIn(
       ns,
       `ip link set eth0 up; ip addr add ${address}/24 dev eth0; ip route add default via ${address.replace(/\d+$/, "1")}`,

@@ -1,6 +1,5 @@
 /** Runs `skein trace` in a lab, and breaks the lab in ways that leave this machine's own firewall alone. */
 import assert from "node:assert/strict";
-import * as libc from "../../src/kernel/libc.ts";
 import { openNft } from "../../src/kernel/netfilter/nft.ts";
 import { openNetNs, scratchNetNs } from "../../src/kernel/netns.ts";
 import { openRtnl } from "../../src/kernel/rtnl.ts";
@@ -8,6 +7,7 @@ import type { NetNs } from "../../src/kernel/types.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { runCommand } from "../../src/lab/process.ts";
 import type { TestLab } from "./lab.ts";
+import { setOffload } from "./offload.ts";
 
 export interface TraceOutput {
   readonly code: number;
@@ -74,27 +74,13 @@ export function insertMiddlebox(lab: TestLab, host: string): NetNs {
   return ns;
 }
 
-const [SIOCETHTOOL, ETHTOOL_SRXCSUM, ETHTOOL_STXCSUM] = [0x8946, 0x15, 0x17];
-
-/** Like `ethtool -K eth0 rx on tx on`. */
-function setOffload(path: string, isOn: boolean): void {
-  using ns = openNetNs(path);
-  const fd = ns.run(() => libc.socket(libc.AF_INET, libc.SOCK_DGRAM, 0));
-  for (const command of [ETHTOOL_SRXCSUM, ETHTOOL_STXCSUM]) {
-    const request = Buffer.from(new ArrayBuffer(128));
-    request.write("eth0");
-    request.writeBigUInt64LE(libc.pointerTo(request) + 64n, 16);
-    request.writeUInt32LE(command, 64);
-    request.writeUInt32LE(Number(isOn), 68);
-    libc.ioctl(fd, SIOCETHTOOL, Number(libc.pointerTo(request)));
-  }
-  libc.close(fd);
-}
-
 /** Gives the VXLAN packets that carry a host's TCP a wrong checksum, as a faulty card does. A veth verifies none by default. */
 export async function brokenOffload(lab: TestLab, host: string, receivers: readonly string[]): Promise<Disposable> {
   const offload = (isOn: boolean) => {
-    for (const name of [host, ...receivers]) setOffload(lab.host(name).netnsPath, isOn);
+    for (const name of [host, ...receivers]) {
+      using ns = openNetNs(lab.host(name).netnsPath);
+      setOffload(ns, isOn);
+    }
   };
   const scope = new DisposableStack();
   offload(false);
