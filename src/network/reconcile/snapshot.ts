@@ -111,8 +111,9 @@ function dueJumps(open: OpenNamespace, forwarding: readonly ForwardPolicy[]): Us
   // On a busy host, firewalld can pause for seconds during a reload. It has this table while it reloads, which is used
   // only as a hint to extend the delay.
   const isReloading = open.nft.tables().some(({ name }) => name === "firewalld_policy_drop");
-  const isOver = open.userChainDelay?.isOver({ changes: open.foreignChanges, isReloading, isStarting });
-  return isOver ? missing.map((chain) => ({ ...chain, createsChain: true })) : withTarget;
+  const withoutTarget = missing.filter((chain) => !withTarget.includes(chain));
+  const due = open.userChainDelay?.due(withoutTarget, { changes: open.foreignChanges, isReloading, isStarting }) ?? [];
+  return [...withTarget, ...due.map((chain) => ({ ...chain, createsChain: true }))];
 }
 
 function sysctls(open: OpenNamespace, plan: NamespacePlan): Record<string, string | undefined> {

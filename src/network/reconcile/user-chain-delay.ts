@@ -4,6 +4,7 @@
  * the operator's rules are lost. The delay opens nothing, because a new chain is empty.
  */
 import type { Clock } from "../../base/time/clock.ts";
+import type { ForwardChain } from "../../kernel/netfilter/forward-policy.ts";
 
 /**
  * How long the rules must stay unchanged. This is just under two drift polls, so that, counting the poll that notices
@@ -24,33 +25,45 @@ export interface FirewallActivity {
   readonly isStarting: boolean;
 }
 
+interface Wait {
+  readonly since: number;
+  readonly changes: number;
+  readonly changedAt: number;
+}
+
 export class UserChainDelay {
   readonly #clock: Clock;
-  #wait: { readonly since: number; changes: number; changedAt: number } | undefined;
+  /** Each chain has its own wait: one that has been missing for long must not hasten one that was just deleted. */
+  #waits = new Map<string, Wait>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
   get isWaiting(): boolean {
-    return this.#wait !== undefined;
+    return this.#waits.size > 0;
   }
 
-  /** Called whenever the chain is found missing. Returns whether to create it now. */
-  isOver({ changes, isReloading, isStarting }: FirewallActivity): boolean {
+  /** Takes all FORWARD chains whose `DOCKER-USER` is missing. Returns those for which it should be created now. */
+  due(missing: readonly ForwardChain[], { changes, isReloading, isStarting }: FirewallActivity): ForwardChain[] {
     const now = this.#clock.steady();
-    const wait = this.#wait ?? { since: now, changes, changedAt: now };
-    if (changes !== wait.changes) {
-      wait.changes = changes;
-      wait.changedAt = now;
+    const earlier = this.#waits;
+    this.#waits = new Map();
+    const due: ForwardChain[] = [];
+    for (const chain of missing) {
+      const key = `${chain.family} ${chain.isLegacy ? "legacy" : "nft"}`;
+      const wait = earlier.get(key);
+      const since = wait?.since ?? now;
+      const changedAt = wait?.changes === changes ? wait.changedAt : now;
+      const isQuiet = !isReloading && (isStarting || now - changedAt >= QUIET_MS);
+      if (isQuiet || now - since >= MAX_DELAY_MS) due.push(chain);
+      else this.#waits.set(key, { since, changes, changedAt });
     }
-    const isQuiet = !isReloading && (isStarting || now - wait.changedAt >= QUIET_MS);
-    this.#wait = isQuiet || now - wait.since >= MAX_DELAY_MS ? undefined : wait;
-    return !this.isWaiting;
+    return due;
   }
 
-  /** Called when the chain exists. */
+  /** Called when no chain is missing. */
   cancel(): void {
-    this.#wait = undefined;
+    this.#waits.clear();
   }
 }

@@ -22,7 +22,8 @@ async function repairTimes(changesAt: readonly number[], reloadsUntil = 0) {
   const core = { clock, namespaces: { toPoll: () => [host], find: () => host } } as unknown as Core;
   const drift = new Drift(core, async () => {
     times.repaired ??= now;
-    if (userChainDelay.isOver({ changes, isReloading: now < reloadsUntil, isStarting: false })) times.created ??= now;
+    const activity = { changes, isReloading: now < reloadsUntil, isStarting: false };
+    if (userChainDelay.due([{ family: "ip" }], activity).length > 0) times.created ??= now;
   });
   for (; now < 60_000; now += DRIFT_POLL_INTERVAL_MS) {
     await drift.look();
@@ -42,3 +43,21 @@ test("the chain waits for a reload that pauses, but not indefinitely", async () 
   assert.equal((await repairTimes([1], Number.POSITIVE_INFINITY)).created, 30_500);
   assert.equal((await repairTimes(Array.from({ length: 200 }, (_, index) => index * 300))).created, 30_000);
 });
+
+for (const other of [{ family: "ip6" }, { family: "ip", isLegacy: true }] as const) {
+  test(`the limit of the wait for ${JSON.stringify(other)} does not create a chain that a reload has just deleted`, async () => {
+    const clock = new VirtualClock();
+    const delay = new UserChainDelay(clock);
+    const own = { family: "ip" } as const;
+    const reloading = (changes: number) => ({ changes, isReloading: true, isStarting: false });
+    assert.deepEqual(delay.due([own, other], reloading(1)), []);
+    await clock.advance(1_000);
+    // The firewall has created only the chain of its configuration.
+    assert.deepEqual(delay.due([other], reloading(2)), []);
+    await clock.advance(29_000);
+    assert.deepEqual(delay.due([own, other], reloading(3)), [other]);
+    await clock.advance(30_000);
+    assert.deepEqual(delay.due([own], reloading(4)), [own]);
+    assert.equal(delay.isWaiting, false);
+  });
+}
