@@ -238,6 +238,27 @@ test("a start-first update warns about the volume, and keeps the old task if the
   await manager("service", "rm", "eager");
 });
 
+test("a restart returns to its volume after a start-first update on another node was rolled back", async () => {
+  const health = ["--health-cmd", 'test -z "$BROKEN"', "--health-interval", "200ms", "--health-start-period", "1h"];
+  await manager("node", "update", "--availability", "pause", "manager");
+  await manager(
+    ...["service", "create", "-d", "--no-resolve-image", "--init", "--name", "undone", "--restart-delay", "1s"],
+    ...["--mount", "src=undone,dst=/data", "--update-order", "start-first", ...health, POSTGRES_IMAGE, "sleep", "9999"],
+  );
+  const old = await runsOnWorker("undone");
+  await lab.ok(WORKER, "exec", old, "sh", "-c", "echo rows >/data/file");
+  await manager("node", "update", "--availability", "active", "manager");
+  const reaches = (state: RegExp) =>
+    eventually(`a task is ${state}`, async () => state.test(await tasks("undone", "{{.Node}} {{.CurrentState}}")));
+  await manager("service", "update", "-d", "--env-add", "BROKEN=1", "undone");
+  await reaches(/^manager Starting/m);
+  await manager("service", "rollback", "-d", "undone");
+  await reaches(/^manager Shutdown/m);
+  await lab.ok(WORKER, "kill", old);
+  assert.equal(await lab.ok(WORKER, "exec", await runsOnWorker("undone", old), "cat", "/data/file"), "rows");
+  await manager("service", "rm", "undone");
+});
+
 test("a task that is slow to stop delays neither a service that shared its volume nor one that mounts its socket", async () => {
   // Under this name, only the node can tell that it is a socket.
   assert.equal((await lab.in(WORKER, "ln", "-s", lab.host(WORKER).socket, "/run/engine")).code, 0);

@@ -2102,4 +2102,14 @@ export const regressions: Record<string, Scenario> = {
       { do: "rejoin", host: "w1" },
     ],
   },
+  "a restart returns to its volume after a start-first successor was cancelled on another node": {
+    seed: 1,
+    stack: { a: { healthCheck: true, mount: "volume", startFirst: true } },
+    historyLimit: 5,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "server" }, wait: 2.5 },
+      { do: "rollback", service: "a", wait: 20 },
+      { fault: "container crash", host: "a" },
+    ],
+  },
 };

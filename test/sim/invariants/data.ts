@@ -85,6 +85,7 @@ const MAX_FAILURES = 5;
 
 /**
  * The nodes of which one has the data of the task's slot; none if it has no data yet. The data is where the slot last ran.
+ * A cancelled successor does not count, because its predecessor went on working.
  * By the model's limits, that is in doubt after a start that was not confirmed in time, or that may have been a failing release's.
  */
 function homesOf(swarm: Observer, task: Task): string[] {
@@ -105,9 +106,9 @@ function homesOf(swarm: Observer, task: Task): string[] {
     const isCertain =
       hasRun &&
       (homes.size === 0 ||
-        (failures < MAX_FAILURES && !(asksForStartFirst(swarm, one) && (hasFailed(one) || wasCancelled))));
+        (failures < MAX_FAILURES && !wasCancelled && !(asksForStartFirst(swarm, one) && hasFailed(one))));
     if (isCertain && isSameSlot) homes.clear();
-    if (container) homes.add(one.nodeId);
+    if (container && !(hasData && wasCancelled)) homes.add(one.nodeId);
     hasData = isSameSlot && (hasData || isCertain);
     failures += Number(hasFailed(one));
   }

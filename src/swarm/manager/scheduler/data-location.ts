@@ -58,10 +58,11 @@ const failedWithin = (task: Task, ms: number, wall: number): boolean =>
 
 /**
  * Whether a task on another node makes that node the slot's data location. A failing release does not, because its
- * rollback must return to the old node, unless the slot never worked there.
+ * rollback must return to the old node, unless the slot never worked there. Nor does a cancelled successor, because
+ * the old task went on writing.
  */
 function supersedes(task: Task, { failures, neverWorked }: DataLocation, wall: number): boolean {
-  if (!wasRunning(task)) return false;
+  if (!wasRunning(task) || task.neverHeldSlot) return false;
   if (failures < MAX_FAILURES) return !(task.startFirst && failedWithin(task, STARTUP_MS, wall));
   if (neverWorked) return !failedWithin(task, STARTUP_MS, wall);
   return !failedWithin(task, EARLY_FAILURE_MS, wall) && runTimeMs(task, wall) >= STARTUP_MS;
