@@ -2112,4 +2112,15 @@ export const regressions: Record<string, Scenario> = {
       { fault: "container crash", host: "a" },
     ],
   },
+  "an earlier version that restarts at once on another node does not start on the new version's data": {
+    seed: 1,
+    stack: {
+      a: { replicas: 2, healthCheck: true, mount: "volume", restartDelay: 0, constraint: "node.role==manager" },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 10 },
+      { do: "pause", host: "m1", wait: 1 },
+      { outside: "the old versions stop working", service: "a", how: "exits", wait: 1 },
+    ],
+  },
 };

@@ -149,8 +149,12 @@ const knownStarts = memoize(({ service, rollout, view }: OrchestratorInputs) => 
 export const isKeptForTrial = (task: Task, world: OrchestratorInputs): boolean =>
   task.keptVersion && isOnTrial(world) && !constraintsWithData(task, world) && updateObstacle(world) === undefined;
 
-/** Whether a kept task must not start after all, because a new process has meanwhile started on its data. */
-export function isKeptTooLate(task: Task, world: OrchestratorInputs): boolean {
-  if (task.nodeId === "" || stateOf(task) >= TaskState.STARTING || !isKeptForTrial(task, world)) return false;
+/** Whether a new process has started on the data of a kept task that has yet to start. Without a node, any node counts. */
+export function mayBeKeptTooLate(task: Task, world: OrchestratorInputs): boolean {
+  if (stateOf(task) >= TaskState.STARTING || !isKeptForTrial(task, world)) return false;
   return isOvertaken(task, task.nodeId, knownStarts(world), world.service);
 }
+
+/** Whether a kept task must not start after all, because a new process has meanwhile started on its data. */
+export const isKeptTooLate = (task: Task, world: OrchestratorInputs): boolean =>
+  task.nodeId !== "" && mayBeKeptTooLate(task, world);

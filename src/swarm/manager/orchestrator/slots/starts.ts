@@ -9,6 +9,7 @@ import { hasBegunMove, isDesiredRunning, isDrained, isInvalid, isLost, isToMove 
 import { isOutdated } from "./causes.ts";
 import { labelledFailoverDelayMs, mayStillRun } from "../moves/failover.ts";
 import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
+import { mayBeKeptTooLate } from "../rollouts/earlier-version.ts";
 import { hasExitedByItself, restartDelayMs } from "../tasks/restarts.ts";
 import type { WaitReason } from "./slot.ts";
 import { byAge, createdAt } from "../tasks/task.ts";
@@ -36,6 +37,8 @@ export function decideStart(task: Task, stopped: readonly Task[], world: Orchest
     const isShown = task.waitReason !== "" || hasPassed(since + EXPLAIN_WAIT_MS, world);
     return { mayStart: false, ...(isShown && { reason: { for: "predecessor", predecessor } }) };
   }
+  // The scheduler may yet choose the node on which a new process has started, and that node would start the task at once.
+  if (mayBeKeptTooLate(task, world)) return { mayStart: false };
   const last = predecessors.at(-1);
   const delayMs = last && isRestartOf(last, task, world) ? restartDelayMs(world.service) : 0;
   return { mayStart: hasPassed(since + delayMs, world) };
