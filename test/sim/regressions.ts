@@ -2123,4 +2123,17 @@ export const regressions: Record<string, Scenario> = {
       { outside: "the old versions stop working", service: "a", how: "exits", wait: 1 },
     ],
   },
+  "the retry of a batch waits for the delay after a broken slot's turn": {
+    seed: 449125538,
+    stack: { a: { mode: "global", delay: 3, monitor: 20, restart: "none" } },
+    historyLimit: 0,
+    steps: [
+      { do: "rollback", service: "a" },
+      { do: "edit and deploy", service: "a", change: { program: "server", healthCheck: true }, wait: 1 },
+      { do: "drain", host: "m1" },
+      { do: "activate", host: "m1" },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 40 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 40 },
+    ],
+  },
 };

@@ -95,7 +95,13 @@ const batchesFailOrRetry: Invariant = (swarm, fail) => {
       isWanted(task) && task.nodeId !== "" && !isUp(task) && isSameVersion(task, service);
     if (swarm.view.tasksOfService(service.id).filter(isStarting).length >= rolloutOf(swarm, service).turns) return [];
     const isIdle = (tasks: Task[]) => tasks.every((task) => !isWanted(task) && swarm.timesOf(task).created < since);
-    return members.length > 0 && members.every(isIdle) && swarm.now > since + rolloutOf(swarm, service).delayMs
+    // The update's `delay` also follows the turn of each broken slot.
+    const turnEnds = swarm.slotHistoriesOf(service).flatMap((tasks) => {
+      const first = tasks.map((task) => swarm.timesOf(task)).find(({ created }) => created >= since);
+      return first ? [Math.min(first.running, first.ended)].filter(Number.isFinite) : [];
+    });
+    const dueAt = Math.max(since, ...turnEnds) + rolloutOf(swarm, service).delayMs;
+    return members.length > 0 && members.every(isIdle) && swarm.now > dueAt
       ? [`the deploy does not retry the batch, for which ${taskName(waiting)} waits`]
       : [];
   }, fail);
