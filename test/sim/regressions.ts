@@ -2136,4 +2136,13 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 40 },
     ],
   },
+  "a restore waits for a removed replica that still writes to its volume": {
+    seed: 912163532,
+    stack: { a: { mount: "volume", grace: 10 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { stay: true }, wait: 40 },
+      { do: "scale", service: "a", replicas: 0, wait: 0 },
+      { do: "run a job", service: "a", access: "replace" },
+    ],
+  },
 };

@@ -13,6 +13,7 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
+import { mountSourceOf } from "./specs.ts";
 
 const written = (container: SimContainer | undefined): string[] =>
   container?.mounts.flatMap(({ kind, source, writable }) => (writable && kind !== "socket" ? source : [])) ?? [];
@@ -33,7 +34,12 @@ export const servicesDoNotBlockEachOther: Invariant = (swarm, fail) => {
           one.servingAt !== undefined &&
           (one.exitedAt ?? swarm.now) > (writer.startedAt ?? 0),
       );
-    return shares(swarm.containers.get(task.id)) && !ranBeside ? [] : [`${taskName(task)} is ${reasonOf(task)}`];
+    // A restore mounts a staging directory, but it replaces the volume that the writer still has open.
+    const replacesIt =
+      task.serviceAnnotations?.labels["skein.volume.access"] === "replace" &&
+      written(writer).some((source) => source === mountSourceOf(task));
+    const needsIt = replacesIt || (shares(swarm.containers.get(task.id)) && !ranBeside);
+    return needsIt ? [] : [`${taskName(task)} is ${reasonOf(task)}`];
   };
   swarm.onLasting(5_000, () => swarm.view.all("task").filter(isLive).flatMap(needlessWaits), fail);
 };
