@@ -2145,4 +2145,14 @@ export const regressions: Record<string, Scenario> = {
       { do: "run a job", service: "a", access: "replace" },
     ],
   },
+  "a restart returns to its volume after the next deploy has cancelled a start-first successor": {
+    seed: 912164639,
+    stack: { a: { replicas: 4, mount: "volume", startFirst: true } },
+    historyLimit: 0,
+    steps: [
+      { do: "edit and deploy", service: "a", change: {}, wait: 0 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 2 },
+      { outside: "a dependency is down", service: "a", seconds: 0.1, wait: 8 },
+    ],
+  },
 };

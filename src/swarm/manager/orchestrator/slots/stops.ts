@@ -9,7 +9,15 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { JobRun_State, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Transaction } from "../../../store/transaction.ts";
-import { hasBegunMove, isGlobal, isInvalid, isOnNode, isOver, isRefused, stateOf, isLost } from "../../tasks.ts";
+import { accessOf, explicitTimeoutMs, LIVE_JOB_TIMED_OUT, stopsVolumeUsers } from "../../../volumes/access.ts";
+import { isOfCurrentRun, recordOf } from "../../jobs/record.ts";
+import { hasBegunMove, isGlobal, isInvalid, isLost, isOnNode, isOver, isRefused, stateOf } from "../../tasks.ts";
+import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
+import { standingInDrain } from "../moves/drain.ts";
+import { awaitsNode, isInReturnWindow, labelledFailoverDelayMs } from "../moves/failover.ts";
+import { overlapsInTrial } from "../rollouts/batch.ts";
+import { isKeptTooLate } from "../rollouts/earlier-version.ts";
+import { cannotFollowData } from "../updates/excluded-data.ts";
 import {
   handoverOf,
   hasReached,
@@ -19,16 +27,8 @@ import {
   updateObstacle,
   updatesStartFirst,
 } from "./causes.ts";
-import { standingInDrain } from "../moves/drain.ts";
 import { isEligible } from "./eligibility.ts";
-import { awaitsNode, isInReturnWindow, labelledFailoverDelayMs } from "../moves/failover.ts";
-import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
 import type { EvictionCause, OccupiedSlot, TaskStop, UrgentCause } from "./slot.ts";
-import { isOfCurrentRun, recordOf } from "../../jobs/record.ts";
-import { accessOf, explicitTimeoutMs, LIVE_JOB_TIMED_OUT, stopsVolumeUsers } from "../../../volumes/access.ts";
-import { cannotFollowData } from "../updates/excluded-data.ts";
-import { isKeptTooLate } from "../rollouts/earlier-version.ts";
-import { overlapsInTrial } from "../rollouts/batch.ts";
 
 export interface OwnStop extends TaskStop {
   readonly reason: UrgentCause | "removed";
@@ -118,7 +118,10 @@ export function turnStops(slot: OccupiedSlot, world: OrchestratorInputs): TaskSt
     if (stateOf(current) === TaskState.RUNNING && !writers.includes(current)) serving = current;
     else if (writers.length === 0) serving = outdated.findLast((task) => !isRefused(task));
   }
-  return outdated.filter((task) => task !== serving).map((task) => ({ task, reason: updateCause(world.service) }));
+  const reason = updateCause(world.service);
+  return outdated
+    .filter((task) => task !== serving)
+    .map((task) => ({ task, reason, isCancelled: serving === current }));
 }
 
 /** A shut-down copy of a task, for forecasts and for new history entries. Never write it over a stored task. */
