@@ -2155,4 +2155,13 @@ export const regressions: Record<string, Scenario> = {
       { outside: "a dependency is down", service: "a", seconds: 0.1, wait: 8 },
     ],
   },
+  "a pinned task that keeps its version is told to start while it waits for its drained node": {
+    seed: 228223296,
+    stack: { a: { replicas: 4, download: 6, mount: "volume", stay: true, maxPerNode: 1 } },
+    steps: [
+      { do: "deploy the first file" },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" } },
+      { do: "drain", host: "a" },
+    ],
+  },
 };

@@ -5,14 +5,15 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isStateful } from "../../../volumes/storage.ts";
 import { timestampMs } from "../../defaults.ts";
+import { stays } from "../../scheduler/pins.ts";
 import { hasBegunMove, isDesiredRunning, isDrained, isInvalid, isLost, isToMove } from "../../tasks.ts";
-import { isOutdated } from "./causes.ts";
-import { labelledFailoverDelayMs, mayStillRun } from "../moves/failover.ts";
 import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
+import { labelledFailoverDelayMs, mayStillRun } from "../moves/failover.ts";
 import { mayBeKeptTooLate } from "../rollouts/earlier-version.ts";
 import { hasExitedByItself, restartDelayMs } from "../tasks/restarts.ts";
-import type { WaitReason } from "./slot.ts";
 import { byAge, createdAt } from "../tasks/task.ts";
+import { isOutdated } from "./causes.ts";
+import type { WaitReason } from "./slot.ts";
 
 /** A task that has waited this long for its predecessor reports the reason. The default grace period is shorter. */
 const EXPLAIN_WAIT_MS = 15_000;
@@ -38,7 +39,8 @@ export function decideStart(task: Task, stopped: readonly Task[], world: Orchest
     return { mayStart: false, ...(isShown && { reason: { for: "predecessor", predecessor } }) };
   }
   // The scheduler may yet choose the node on which a new process has started, and that node would start the task at once.
-  if (mayBeKeptTooLate(task, world)) return { mayStart: false };
+  // A pinned task waits for its own node.
+  if (!stays(world.service) && mayBeKeptTooLate(task, world)) return { mayStart: false };
   const last = predecessors.at(-1);
   const delayMs = last && isRestartOf(last, task, world) ? restartDelayMs(world.service) : 0;
   return { mayStart: hasPassed(since + delayMs, world) };
