@@ -2155,7 +2155,7 @@ export const regressions: Record<string, Scenario> = {
       { outside: "a dependency is down", service: "a", seconds: 0.1, wait: 8 },
     ],
   },
-  "a pinned task that keeps its version is told to start while it waits for its drained node": {
+  "a pinned task of an earlier version has the desired state Running while it waits for its drained node": {
     seed: 228223296,
     stack: { a: { replicas: 4, download: 6, mount: "volume", stay: true, maxPerNode: 1 } },
     steps: [

@@ -85,8 +85,8 @@ const MAX_FAILURES = 5;
 
 /**
  * The nodes of which one has the data of the task's slot; none if it has no data yet. The data is where the slot last ran.
- * A cancelled successor does not count, because its predecessor went on working.
  * By the model's limits, that is in doubt after a start that was not confirmed in time, or that may have been a failing release's.
+ * A cancelled successor does not count, because its predecessor continued to run.
  */
 function homesOf(swarm: Observer, task: Task): string[] {
   const homes = new Set<string>();

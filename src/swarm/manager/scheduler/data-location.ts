@@ -59,7 +59,7 @@ const failedWithin = (task: Task, ms: number, wall: number): boolean =>
 /**
  * Whether a task on another node makes that node the slot's data location. A failing release does not, because its
  * rollback must return to the old node, unless the slot never worked there. Nor does a cancelled successor, because
- * the old task went on writing.
+ * the old task continued to write.
  */
 function supersedes(task: Task, { failures, neverWorked }: DataLocation, wall: number): boolean {
   if (!wasRunning(task) || task.neverHeldSlot) return false;
