@@ -124,7 +124,7 @@ export class EtcdSupervisor {
   /** etcd has exited and will not be restarted. */
   #over = false;
   #stopping = false;
-  /** `--force-new-cluster` is passed only on the first start. */
+  /** `--force-new-cluster` is passed until etcd has responded. A start that fails may not have removed the others yet. */
   #forced = false;
   #cancelRoots: () => void = () => {};
   #rootsDue: number | undefined;
@@ -201,6 +201,7 @@ export class EtcdSupervisor {
   responded(): void {
     this.#failure = undefined;
     this.#hasServed = true;
+    this.#forced = true;
     if (this.#uptimeMs > STABLE_MS) this.#failures = 0;
     const launched = this.#launched;
     if (!launched || launched.responded) return;
@@ -432,7 +433,6 @@ export class EtcdSupervisor {
       ...["--enable-grpc-gateway=false", "--logger", "zap", "--log-level", "warn", "--log-outputs", "stderr"],
       ...(forceNewCluster && !this.#forced ? ["--force-new-cluster"] : []),
     ];
-    this.#forced = true;
     const logOffset = logSize(this.#dir);
     const launched = this.#daemon.launch(
       [binary, ...args],
