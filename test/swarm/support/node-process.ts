@@ -5,9 +5,10 @@ import { dirname, join } from "node:path";
 import { Child } from "../../../bench/support/process.ts";
 import { readFileIfAny } from "../../../src/base/storage/file.ts";
 import { systemClock } from "../../../src/base/time/clock.ts";
+import { outputSince } from "../../../src/swarm/store/etcd/files.ts";
 import { stopOrphanedEtcd } from "../../../src/swarm/store/etcd/orphans.ts";
 import type { LocalNode } from "../../../src/swarm/types.ts";
-import { despiteErrors, eventually } from "../../support/wait.ts";
+import { despiteErrors, eventually, HANG_TIMEOUT_MS } from "../../support/wait.ts";
 
 export class NodeProcess implements AsyncDisposable {
   readonly dir = mkdtempSync(join(tmpdir(), "skein-crash-"));
@@ -24,9 +25,17 @@ export class NodeProcess implements AsyncDisposable {
     this.#program = `${checkout}/test/swarm/support/crashing-child.ts`;
   }
 
-  ask<T>(method: string, given?: unknown): Promise<T> {
+  /** A call that hangs fails with the logs of the node and its etcd. */
+  async ask<T>(method: string, given?: unknown): Promise<T> {
     this.#child ??= new Child(this.#program, [this.dir, this.addr]);
-    return this.#child.ask(method, given);
+    const child = this.#child;
+    const hang = Promise.withResolvers<never>();
+    const cancel = systemClock.after(HANG_TIMEOUT_MS, async () => {
+      const own = (await child.ask<string[]>("log").catch(() => [])).slice(-15).join("\n");
+      const etcd = outputSince(join(this.stateDir, "etcd"), 0).slice(-3_000);
+      hang.reject(new Error(`${method} hangs on ${this.addr}\n${own}\n${etcd}`));
+    });
+    return await Promise.race([child.ask<T>(method, given), hang.promise]).finally(cancel);
   }
 
   local = () => this.ask<LocalNode>("local");
