@@ -24,7 +24,7 @@ export interface TaskRunnerOptions {
   readonly log: Logger;
   /** Called with each new status, before the next step begins. */
   report(task: Task): void;
-  /** Resolves when the task's secrets and configs are known. Awaited before `prepare` and `start`. */
+  /** Resolves when the task's secrets, configs and pins are known. Awaited before `prepare` and `start`. */
   dependenciesKnown(signal: AbortSignal): Promise<void>;
   /**
    * Returns why the task must not start yet, or undefined if it may start. An empty string makes it wait without a

@@ -320,7 +320,8 @@ export class Worker {
   }
 
   async #dependenciesKnown(task: Task, signal: AbortSignal): Promise<void> {
-    if (this.#dependencies.satisfies(task)) return;
+    // While this daemon was down, a pinned slot may have been released and restored on another node.
+    if (!task.startCheck && this.#dependencies.satisfies(task)) return;
     const aborted = deferred<never>();
     const onAbort = () => aborted.reject(signal.reason);
     signal.addEventListener("abort", onAbort, { once: true });
