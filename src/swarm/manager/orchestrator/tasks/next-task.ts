@@ -8,12 +8,12 @@ import { RestartsSchema, type Task, type TaskOrigin, TaskOriginSchema } from "#p
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { timestampMs } from "../../defaults.ts";
 import { dataLocationOf, locationForVersion, runTimeMs, wasRunning } from "../../scheduler/data-location.ts";
-import { exitReason, isDesiredRunning, isJob, isOnNode, isToMove, slotOf, stateOf } from "../../tasks.ts";
+import { exitReason, isDesiredRunning, isJob, isLost, isOnNode, isToMove, slotOf, stateOf } from "../../tasks.ts";
 import { isOutdated, isToLeaveNode } from "../slots/causes.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { oneShotAfter } from "./one-shot.ts";
 import type { SlotHistory } from "../slots/slot.ts";
-import { newTask } from "./task.ts";
+import { moveMonitorMs, newTask } from "./task.ts";
 import { withEarlierVersion } from "../rollouts/earlier-version.ts";
 import { crashStreak } from "./crashes.ts";
 import { taskVersionKey } from "../rollouts/version.ts";
@@ -94,7 +94,9 @@ function originAfter(last: Task, world: OrchestratorInputs): TaskOrigin | undefi
       begunAt: timestampFromMs(Math.max(world.wall, timestampMs(world.node(last.nodeId)?.drainedAt))),
     });
   }
-  // Restarts pass the origin on, because they push the moved task out of the history.
-  if (!last.origin || stateOf(last) === TaskState.RUNNING || last.desiredState === TaskState.REMOVE) return undefined;
+  // Restarts and failovers pass the origin on, because they push the moved task out of the history.
+  if (!last.origin || last.desiredState === TaskState.REMOVE) return undefined;
+  const isInterrupted = isLost(world.node(last.nodeId)) && runTimeMs(last, world.wall) < moveMonitorMs(world.service);
+  if (stateOf(last) === TaskState.RUNNING && !isInterrupted) return undefined;
   return { ...last.origin, failure: exitReason(last) || last.origin.failure };
 }
