@@ -80,6 +80,8 @@ export const waitingTasksStart: Invariant = (swarm, fail) =>
     (service) =>
       swarm.view.tasksOfService(service.id).flatMap((task) => {
         if (task.desiredState !== TaskState.READY) return [];
+        // Whether an earlier version may open its volume depends on the node, so it is decided once there is one.
+        if (task.keptVersion && task.nodeId === "" && isStateful(task)) return [];
         const before = swarm.neighboursOf(task).before.flatMap(({ id }) => swarm.view.get("task", id) ?? []);
         const isRecent = (at: number, ms: number) => swarm.now < Math.max(at, swarm.cluster.slowUntil) + ms;
         const isAwaited = (one: Task) => {

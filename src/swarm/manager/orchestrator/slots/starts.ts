@@ -5,7 +5,6 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isStateful } from "../../../volumes/storage.ts";
 import { timestampMs } from "../../defaults.ts";
-import { stays } from "../../scheduler/pins.ts";
 import { hasBegunMove, isDesiredRunning, isDrained, isInvalid, isLost, isToMove } from "../../tasks.ts";
 import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
 import { labelledFailoverDelayMs, mayStillRun } from "../moves/failover.ts";
@@ -39,8 +38,7 @@ export function decideStart(task: Task, stopped: readonly Task[], world: Orchest
     return { mayStart: false, ...(isShown && { reason: { for: "predecessor", predecessor } }) };
   }
   // The scheduler may yet choose the node on which a new process has started, and that node would start the task at once.
-  // A pinned task waits for its own node.
-  if (!stays(world.service) && mayBeKeptTooLate(task, world)) return { mayStart: false };
+  if (mayBeKeptTooLate(task, world)) return { mayStart: false };
   const last = predecessors.at(-1);
   const delayMs = last && isRestartOf(last, task, world) ? restartDelayMs(world.service) : 0;
   return { mayStart: hasPassed(since + delayMs, world) };
