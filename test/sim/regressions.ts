@@ -2155,13 +2155,75 @@ export const regressions: Record<string, Scenario> = {
       { outside: "a dependency is down", service: "a", seconds: 0.1, wait: 8 },
     ],
   },
-  "a pinned task of an earlier version has the desired state Running while it waits for its drained node": {
+  "a pinned task of an earlier version waits for its drained node": {
     seed: 228223296,
     stack: { a: { replicas: 4, download: 6, mount: "volume", stay: true, maxPerNode: 1 } },
     steps: [
       { do: "deploy the first file" },
       { do: "edit and deploy", service: "a", change: { program: "crashes while starting" } },
       { do: "drain", host: "a" },
+    ],
+  },
+  "a released slot does not start its earlier version on the new version's data": {
+    seed: 1,
+    stack: {
+      a: {
+        replicas: 2,
+        healthCheck: true,
+        mount: "volume",
+        stay: true,
+        restartDelay: 0,
+        constraint: "node.role==manager",
+      },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 10 },
+      { do: "pause", host: "m1", wait: 1 },
+      { outside: "the old versions stop working", service: "a", how: "exits", wait: 3 },
+      { do: "release", service: "a", slot: 1, wait: 5 },
+    ],
+  },
+  "a rebalance reports a slot whose new node fails in the monitor period": {
+    seed: 250375204,
+    stack: { a: { replicas: 4 } },
+    historyLimit: 0,
+    steps: [
+      { do: "drain", host: "w1" },
+      { do: "activate", host: "w1", wait: 1 },
+      { do: "rebalance", wait: 4 },
+      { fault: "partition", host: "w1", seconds: 4 },
+    ],
+  },
+  "a task that the restored managers do not know is no successor": {
+    seed: 250375653,
+    stack: { a: { replicas: 2, grace: 70, mount: "shared volume", startFirst: true }, b: {} },
+    steps: [
+      { do: "rebuild and deploy", service: "a", wait: 0 },
+      { fault: "daemon restart", host: "w1", seconds: 1 },
+      { do: "restore", wait: 0 },
+      { fault: "stall", host: "w1", seconds: 10 },
+      { do: "rebalance", wait: 0 },
+      { do: "rejoin", host: "w1", wait: 0 },
+      {
+        do: "edit and deploy",
+        service: "a",
+        change: { program: "crashes while starting", startFirst: true, network: false },
+        wait: 0.05,
+      },
+    ],
+  },
+  "a node that lost power while a pinned task was starting does not start it after a restore elsewhere": {
+    seed: 228223412,
+    stack: { a: { mount: "volume", stay: true } },
+    secondWorker: true,
+    steps: [
+      { do: "rejoin", host: "a", wait: 0 },
+      { do: "back up", wait: 0 },
+      { do: "move", service: "a", to: "w1", wait: 0 },
+      { fault: "power loss", host: "a", seconds: 25, wait: 20 },
+      { do: "release", hold: true, service: "a", wait: 0 },
+      { do: "run a job", service: "a", access: "replace", wait: 4 },
+      { do: "restore" },
     ],
   },
 };

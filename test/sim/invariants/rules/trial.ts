@@ -17,8 +17,12 @@ import {
 
 const OVERLAP_MS = 5_000;
 
+/** A task that a restore has removed from the store is no successor, since its node stops it. */
 const runningSuccessorOf = (swarm: Observer, task: Task, service: Service): Task | undefined =>
-  swarm.neighboursOf(task).after.find((other) => isUp(other) && isSameVersion(other, service));
+  swarm
+    .neighboursOf(task)
+    .after.flatMap(({ id }) => swarm.view.get("task", id) ?? [])
+    .find((other) => isUp(other) && isSameVersion(other, service));
 
 const mayOverlap = (swarm: Observer, ...tasks: Task[]): boolean =>
   tasks.every((task) => !isStateful(task) && swarm.intentOf(task).definition.network !== "host");
