@@ -2226,4 +2226,14 @@ export const regressions: Record<string, Scenario> = {
       { do: "restore" },
     ],
   },
+  "an update repeats a turn whose successor's node is drained, also with the restart condition none": {
+    seed: 228111401,
+    stack: { a: {}, b: { startFirst: true, restart: "none", reserve: "cpu" } },
+    steps: [
+      { do: "edit and deploy", service: "b", change: {} },
+      { do: "scale", service: "b", replicas: 4 },
+      { do: "deploy the first file", wait: 1 },
+      { do: "drain", host: "w1" },
+    ],
+  },
 };
