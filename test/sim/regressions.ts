@@ -2236,4 +2236,19 @@ export const regressions: Record<string, Scenario> = {
       { do: "drain", host: "w1" },
     ],
   },
+  "an exit while the update waits for its prerequisite is no failure of the batch": {
+    seed: 228112525,
+    stack: { a: {}, b: {}, c: { replicas: 4, restartDelay: 2, after: true } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: {} },
+      { fault: "power loss", host: "m2", seconds: 1 },
+      { fault: "late timers", host: "m1", seconds: 1 },
+      { fault: "power loss", host: "m2", seconds: 1, wait: 4 },
+      { outside: "a node is sick", service: "c", host: "m2", wait: 0 },
+      { do: "edit and deploy", service: "c", change: { program: "crashes while starting" }, wait: 0 },
+      { do: "edit and deploy", service: "c", change: {} },
+      { do: "deploy" },
+      { do: "rollback", service: "c" },
+    ],
+  },
 };

@@ -17,7 +17,15 @@ import {
   replicasOf,
   taskName,
 } from "../observer.ts";
-import { awaitsItsData, isOutdated, isPaused, isRollingOut, meetsConstraints, rolloutOf } from "../specs.ts";
+import {
+  awaitsItsData,
+  isHeldBack,
+  isOutdated,
+  isPaused,
+  isRollingOut,
+  meetsConstraints,
+  rolloutOf,
+} from "../specs.ts";
 import {
   hasCertainlyPassed,
   isCautious,
@@ -82,9 +90,11 @@ const batchesFailOrRetry: Invariant = (swarm, fail) => {
     const [waiting] = waitingTasks(swarm, service);
     if (!waiting || !swarm.isPrompt(since) || !isProtected(swarm, service)) return [];
     const members = [...batch.of(service).values()];
+    // No failure counts while the update waits for `skein.after`.
+    const begunAt = swarm.services.lastBecame(service.id, (stored) => !stored || !isHeldBack(stored));
     const hasJustExited = (task: Task) => {
       const { created, ended, givenUp } = swarm.timesOf(task);
-      return created >= since && hasExited(task) && ended < givenUp && !isOutdated(task, service);
+      return created >= since && hasExited(task) && ended >= begunAt && ended < givenUp && !isOutdated(task, service);
     };
     const failed = members.flatMap((tasks) => tasks.find(hasJustExited) ?? []);
     const slots = Math.max(replicasOf(service), swarm.slotHistoriesOf(service).length);
