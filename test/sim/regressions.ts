@@ -2251,4 +2251,14 @@ export const regressions: Record<string, Scenario> = {
       { do: "rollback", service: "c" },
     ],
   },
+  "a scale-up warns of a near twin that the same deploy moves onto the volume": {
+    seed: 228113758,
+    stack: { a: { mount: "shared volume", stay: true }, b: { mount: "volume", stay: true, twin: true } },
+    steps: [
+      { fault: "partition", host: "a", seconds: 10 },
+      { do: "edit and deploy", service: "b", change: {} },
+      { do: "scale", service: "a", replicas: 0 },
+      { do: "change the volume", service: "b" },
+    ],
+  },
 };

@@ -75,8 +75,8 @@ function secondWriters(service: Service, control: ControlApi): string[] {
   };
   const nodes = new Set([...nodesFor(first), ...nodesFor(last)].map(({ id }) => id));
   const placed = control.tasks().filter((task) => task.nodeId !== "" && isDesiredRunning(task) && !isOver(task));
-  const placedServices = new Set(placed.map(({ serviceId }) => serviceId));
-  // One deploy may create both services, and the first has no task yet.
+  const placedServices = new Set(placed.flatMap((task) => (commonStorage(first, task) ? task.serviceId : [])));
+  // One deploy may create or change both services, and the first has no task with the mount yet.
   const due = control
     .services()
     .filter((other) => !placedServices.has(other.id) && !isJob(other) && !isScaledToZero(other));
