@@ -1,9 +1,13 @@
 /** Cloned hosts and address changes with Docker nodes, and clones that replace their originals. */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
+import { terminateThenKill } from "../../src/base/process/process-supervisor.ts";
+import { systemClock } from "../../src/base/time/clock.ts";
+import { startDaemon } from "../../src/lab/host.ts";
+import { hostOf } from "../../src/lab/lab.ts";
 import { soonStable, TestLab } from "../support/lab.ts";
 import { bootClone, changeAddress, powerOff, powerOn } from "../support/machines.ts";
-import { eventually } from "../support/wait.ts";
+import { eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
 
 const ip = (last: number) => `10.227.0.${last}`;
 let lab: TestLab;
@@ -79,7 +83,7 @@ describe("clones", () => {
     await eventually("it is ready", async () => (await node("s2", id)) === `ready ${ip(13)}`);
   });
 
-  test("a worker of a Docker manager takes a new address", async () => {
+  test("a worker of a Docker manager takes a new address, and is reached after Docker's restart", async () => {
     await lab.ok("s3", "swarm", "leave", "--force");
     await powerOff(lab, "s2");
     await lab.ok("d2", "swarm", "init", "--advertise-addr", ip(15));
@@ -92,6 +96,12 @@ describe("clones", () => {
     const id = await info("s3", ".Swarm.NodeID");
     await changeAddress(lab, "s3", ip(113));
     await eventually("it has moved", async () => (await node("d2", id)) === `ready ${ip(113)}`);
+
+    // Docker may keep its forwarding entries for the old address until it is restarted (docs/reference/mixed.md).
+    const { host, state } = hostOf(lab.lab, "d2");
+    assert.ok(state.daemon);
+    await terminateThenKill(state.daemon, HANG_TIMEOUT_MS, systemClock);
+    lab.lab.state.running.d2 = await startDaemon(host, state, "dockerd");
     const reached = async () => {
       const [source, target] = [await lab.ok("d2", "ps", "--quiet"), await lab.ok("s3", "ps", "--quiet")];
       const format = "{{.NetworkSettings.Networks.net.IPAddress}}";
