@@ -2261,4 +2261,18 @@ export const regressions: Record<string, Scenario> = {
       { do: "change the volume", service: "b" },
     ],
   },
+  "a job's attempt dates from its exit, even if the next task is created much later": {
+    seed: 228115750,
+    stack: {
+      a: { program: "crashes while starting", attempts: 1 },
+      b: { mode: "job", program: "crashes later", mount: "volume", attempts: 2, window: 60 },
+    },
+    steps: [
+      { fault: "partition", host: "a", seconds: 45 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 15 },
+      { do: "change the secret and deploy" },
+      { fault: "partition", host: "a", seconds: 10 },
+      { fault: "partition", host: "a", seconds: 45 },
+    ],
+  },
 };

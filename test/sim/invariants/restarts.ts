@@ -59,10 +59,9 @@ export const restartsFollowThePolicy: Invariant = (swarm, fail) =>
       fail(`${taskName(last)} is restarted under the condition ${restart}`);
     if (attempts === Infinity) return;
     let used = 0;
-    for (let one: Task | undefined = last; one && swarm.isWithin(window * 1000, swarm.timesOf(one).created); ) {
-      one = restartedBy(swarm, one);
-      if (one) used++;
-    }
+    // An attempt dates from the exit that caused it. A job's next task may be created much later.
+    const counts = (one: Task) => swarm.isWithin(window * 1000, swarm.timesOf(one).ended);
+    for (let one = restartedBy(swarm, last); one && counts(one); one = restartedBy(swarm, one)) used++;
     if (used >= attempts) fail(`${taskName(last)} is restarted after ${used} of ${attempts} attempts`);
   });
 
