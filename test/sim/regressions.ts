@@ -2275,4 +2275,13 @@ export const regressions: Record<string, Scenario> = {
       { fault: "partition", host: "a", seconds: 45 },
     ],
   },
+  "a restart returns to its volume after a start-first successor has exited with status 0": {
+    seed: 1,
+    stack: { a: { healthCheck: true, mount: "volume", startFirst: true, restart: "on-failure" } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "quick one-shot" }, wait: 5 },
+      { do: "deploy the first file", wait: 5 },
+      { fault: "container crash", host: "a" },
+    ],
+  },
 };

@@ -66,6 +66,7 @@ export class Actions {
       case "stop":
         this.#raiseDesiredState(task, desiredStateAfter(step));
         if (step.isCancelled) this.#edit(task, (stored) => ({ ...stored, neverHeldSlot: true }));
+        if (step.isFinal) this.#edit(task, (stored) => ({ ...stored, noRetry: true }));
         if (step.note) this.#edit(task, (stored) => ({ ...stored, evictionReason: step.note ?? "" }));
         if (step.reason === "run ended") this.#write(task, (tx) => endIfUnassigned(tx, task.id, wall));
         break;

@@ -12,7 +12,7 @@ import { isFailingOver, isInReturnWindow, neverRestarts } from "../moves/failove
 import type { OrchestratorInputs } from "../inputs.ts";
 import { reasonToCancelMove } from "../moves/move-cancellation.ts";
 import { hasExitedByItself, shouldRestart } from "../tasks/restarts.ts";
-import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskWait, VacantSlot } from "./slot.ts";
+import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskStop, TaskWait, VacantSlot } from "./slot.ts";
 import { decideStart } from "./starts.ts";
 import { nodeReturnedStop, type OwnStop, ownStop, surplusStops } from "./stops.ts";
 import { byAge, isOfVersion, lastHolder } from "../tasks/task.ts";
@@ -36,9 +36,9 @@ export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf
   const found = { history, live, stops, ended };
   if (!current) return readVacant(found, world);
   const slot = readFailover(current, found, world) ?? readOccupied(current, found, world);
-  // A successor that has used up its restart attempts is not cancelled: it remains the reason why the slot gets no other.
-  const isCancelled = (task: Task) => byAge(current, task) < 0 && !hasExitedForGood(task, world);
-  return { ...slot, stops: slot.stops.map((stop) => ({ ...stop, isCancelled: isCancelled(stop.task) })) };
+  const marked = (stop: TaskStop): TaskStop =>
+    byAge(current, stop.task) < 0 ? { ...stop, isCancelled: true, isFinal: hasExitedForGood(stop.task, world) } : stop;
+  return { ...slot, stops: slot.stops.map(marked) };
 }
 
 interface ClassifiedTasks {

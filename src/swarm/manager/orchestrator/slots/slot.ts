@@ -40,6 +40,8 @@ export interface TaskStop {
   readonly note?: string;
   /** Whether it is a successor that is given up, so that its slot stays with the task before it. */
   readonly isCancelled?: boolean;
+  /** Whether that successor has exited and is not restarted. It remains the reason why the slot gets no other. */
+  readonly isFinal?: boolean;
 }
 
 export type WaitReason =

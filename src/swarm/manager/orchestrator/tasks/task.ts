@@ -207,9 +207,12 @@ export function tasksBySlot(tasks: readonly Task[]): Map<string, Task[]> {
 const isUnmarkedFailedFetch = ({ status }: Task): boolean =>
   status?.state === TaskState.REJECTED && status.message === "preparing" && status.appliedBy === "";
 
-/** The newest task that has held the slot, or was about to. It is the slot's state, so it is never deleted as history. */
+/**
+ * The newest task that has held the slot, was about to, or was its successor and is not restarted. It is the slot's
+ * state, so it is never deleted as history.
+ */
 export const lastHolder = (oldestFirst: readonly Task[]): Task | undefined =>
-  oldestFirst.findLast((task) => !task.neverHeldSlot && !isUnmarkedFailedFetch(task));
+  oldestFirst.findLast((task) => (!task.neverHeldSlot || task.noRetry) && !isUnmarkedFailedFetch(task));
 
 /** The newest of a slot's tasks that was started on a node. */
 export const lastStarted = (slot: readonly Task[]): Task | undefined => slot.filter(hasStarted).sort(byAge).at(-1);
