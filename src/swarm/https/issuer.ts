@@ -1,7 +1,7 @@
-/** The leader's loop that orders and renews certificates, one domain at a time. `orders.ts` has its rules. */
+/** The leader's loops that write the domains' records, and order certificates one at a time. `orders.ts` has its rules. */
 import { isDeepStrictEqual } from "node:util";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { inParallel } from "../../base/async.ts";
+import { inParallel, Mutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
 import { ReconcileLoop } from "../manager/loop.ts";
 import { stateOf } from "../manager/tasks.ts";
@@ -25,7 +25,7 @@ import {
   type HttpsSettings,
   storedDomain,
 } from "./records.ts";
-import { enabledSettings, type Site, sitesOf } from "./sites.ts";
+import { enabledSettings, sitesOf } from "./sites.ts";
 
 const TEST_INTERVAL_MS = 60_000;
 /** A new proxy takes a moment to be reachable, so the first failed test is repeated soon, and leads to no order. */
@@ -42,6 +42,9 @@ interface DomainTest {
 
 export class CertificateIssuer {
   readonly loop: ReconcileLoop;
+  /** A loop of its own, because an order can take minutes, and a secret may be replaced or removed meanwhile. */
+  readonly recordLoop: ReconcileLoop;
+  readonly #writes = new Mutex();
   readonly #leader: HttpsLeader;
   /** The last test of each domain that is due. */
   readonly #tests = new Map<string, DomainTest>();
@@ -56,6 +59,13 @@ export class CertificateIssuer {
       debounceMs: 200,
       work: () => this.#tick(),
     });
+    this.recordLoop = new ReconcileLoop({
+      name: "domain records",
+      clock,
+      log,
+      debounceMs: 200,
+      work: () => this.#record(),
+    });
   }
 
   /** Each tick makes at most one attempt, so that it decides on the current settings and labels. */
@@ -67,8 +77,6 @@ export class CertificateIssuer {
     this.loop.markIn(TEST_INTERVAL_MS);
     const { directory } = settings;
     const sites = sitesOf(control, clock.now());
-    await this.#record(sites);
-
     const automatic = sites.filter(({ secret }) => secret === undefined);
     const due = new Set(
       automatic.filter(({ record }) => isDue(record, directory, clock.now())).map(({ domain }) => domain),
@@ -94,8 +102,11 @@ export class CertificateIssuer {
   }
 
   /** Stores each domain's owner and a copy of its own certificate, and removes what no domain needs any more. */
-  async #record(sites: readonly Site[]): Promise<void> {
+  async #record(): Promise<void> {
     const { control, clock } = this.#leader;
+    if (!enabledSettings(control)) return;
+    this.recordLoop.markIn(TEST_INTERVAL_MS);
+    const sites = sitesOf(control, clock.now());
     const claimed = new Set(sites.map(({ domain }) => domain));
     for (const domain of domainRecords(control).keys()) {
       if (claimed.has(domain)) continue;
@@ -161,14 +172,16 @@ export class CertificateIssuer {
     return { ...parsed.facts, pem: parsed.pem, directory };
   }
 
-  /** Rewrites or removes a domain's record, and returns the previous one. Besides this loop, only `enable` writes one, to end a delay. */
-  async #change(domain: string, change: (stored: DomainRecord) => DomainRecord | undefined): Promise<DomainRecord> {
+  /** Rewrites or removes a domain's record, and returns the previous one. Besides these loops, only `enable` writes one, to end a delay. */
+  #change(domain: string, change: (stored: DomainRecord) => DomainRecord | undefined): Promise<DomainRecord> {
     const { control, signal, store } = this.#leader;
-    signal.throwIfAborted();
-    const stored = storedDomain(store.view, domain);
-    const next = change(stored);
-    if (!isDeepStrictEqual(stored, next))
-      await control.putInternalSecret(domainRecordName(domain), next && encodeRecord(next));
-    return stored;
+    return this.#writes.run(async () => {
+      signal.throwIfAborted();
+      const stored = storedDomain(store.view, domain);
+      const next = change(stored);
+      if (!isDeepStrictEqual(stored, next))
+        await control.putInternalSecret(domainRecordName(domain), next && encodeRecord(next));
+      return stored;
+    });
   }
 }

@@ -1,4 +1,4 @@
-/** Starts the leader's two HTTPS loops. Until HTTPS is enabled, they set no timer and call nobody. */
+/** Starts the leader's HTTPS loops. Until HTTPS is enabled, they set no timer and call nobody. */
 import { internalNameOf } from "../store/internal-secrets.ts";
 import type { StoreChange } from "../store/store.ts";
 import type { HttpsLeader } from "./context.ts";
@@ -10,7 +10,8 @@ export function startHttps(options: Omit<HttpsLeader, "signal">): { close(): voi
   const { control, store } = options;
   const closing = new AbortController();
   const leader = { ...options, signal: closing.signal };
-  const loops = [new ProxyDelivery(leader).loop, new CertificateIssuer(leader).loop];
+  const issuer = new CertificateIssuer(leader);
+  const loops = [issuer.recordLoop, new ProxyDelivery(leader).loop, issuer.loop];
   let proxyId = httpsSettings(control)?.serviceId;
   const matters = (change: StoreChange): boolean => {
     if (change.kind === "secret" && internalNameOf(change.object) === SETTINGS_RECORD) {

@@ -337,6 +337,18 @@ test("an own certificate is served until the CA has issued one, and its key is d
   assert.deepEqual([world.isServed(world.first), world.isFirstStored(), codes(world)], [false, false, []]);
 });
 
+test("an own certificate is copied without waiting for another domain's order", async (t) => {
+  const world = await ownSite(t);
+  const second = await world.addSecret("second");
+  world.outside.wrongDns.add(A);
+  world.outside.orderMs = 5 * MINUTE_MS;
+  await world.site("blog", "b.example.com");
+  await world.run(5_000);
+  await world.useSecret("second");
+  await world.useSecret(undefined);
+  assert.ok(world.isServed(second));
+});
+
 for (const next of [undefined, "second"]) {
   test(`a rollback to a removed secret keeps the certificate of ${next ? "the newer secret" : "the CA"}`, async (t) => {
     const world = await ownSite(t);

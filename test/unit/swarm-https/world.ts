@@ -44,6 +44,7 @@ export async function httpsWorld(t: TestContext) {
     /** The leader cannot reach any domain, although the CA can. */
     isBehindNat: false,
     caError: "",
+    orderMs: ORDER_MS,
     refusesAri: false,
     orders: [] as { domain: string; at: number }[],
     /** What each proxy serves, by task. */
@@ -62,7 +63,7 @@ export async function httpsWorld(t: TestContext) {
       const parsed = current && parseCertificate(current);
       if (current && typeof parsed === "object" && parsed.facts.notAfter - clock.now() > 30 * DAY_MS) return current;
       outside.orders.push({ domain, at: clock.now() });
-      await sleep(clock, ORDER_MS, signal);
+      await sleep(clock, outside.orderMs, signal);
       if (outside.wrongDns.has(domain)) throw new Error("urn:ietf:params:acme:error:dns");
       if (outside.caError) throw new Error(outside.caError);
       if (current && usesAri && outside.refusesAri) throw new Error("could not validate ARI 'replaces' field");
