@@ -2284,4 +2284,14 @@ export const regressions: Record<string, Scenario> = {
       { fault: "container crash", host: "a" },
     ],
   },
+  "a slot whose last task only has an older image is not taken for broken": {
+    seed: 228118134,
+    stack: { a: { replicas: 3, mount: "volume", startFirst: true, rollback: { parallelism: 1 } } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes later" }, wait: 4 },
+      { do: "deploy", wait: 0 },
+      { do: "edit and deploy", service: "a", change: { program: "works on one node" }, wait: 40 },
+      { do: "rebuild and deploy", service: "a" },
+    ],
+  },
 };
