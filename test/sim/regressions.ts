@@ -2294,4 +2294,16 @@ export const regressions: Record<string, Scenario> = {
       { do: "rebuild and deploy", service: "a" },
     ],
   },
+  "an update that also scales down fetches its image on a node that becomes free": {
+    seed: 228118326,
+    stack: { a: { replicas: 1, maxPerNode: 1, rollback: { parallelism: 1 } } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "server", mistyped: false }, wait: 40 },
+      { fault: "partition", host: "a", seconds: 10, wait: 0 },
+      { do: "rollback", service: "a" },
+      { do: "scale", service: "a", replicas: 5 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true, constraint: "node.hostname!=m1" }, wait: 40 },
+      { fault: "container crash", host: "a" },
+    ],
+  },
 };

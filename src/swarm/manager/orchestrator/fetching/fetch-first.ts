@@ -70,7 +70,7 @@ interface Batch {
   /** The admitted turns that would stop a working task now. */
   readonly interrupting: readonly Turn[];
   readonly queued: readonly Turn[];
-  /** Undefined while a new task of the service has yet to be scheduled. */
+  /** Undefined while a new task of the service has yet to be scheduled, or a slot to be removed. */
   readonly forecast: Forecast | undefined;
 }
 
@@ -178,7 +178,9 @@ class FetchPlan {
       else if (queued.length < LOOKAHEAD) queued.push(...this.#turnIn(slot, slotSteps(slot, "admitted", this.#world)));
     }
     const interrupting = admitted.filter(({ interrupts }) => interrupts);
-    if (this.#hasUnscheduledTask(admitted)) return { interrupting, queued, forecast: undefined };
+    // A forecast would count the tasks that this plan removes, although their room is about to be free.
+    const isScalingDown = slots.some(({ phase, stops }) => phase === "removed" && stops.length > 0);
+    if (isScalingDown || this.#hasUnscheduledTask(admitted)) return { interrupting, queued, forecast: undefined };
 
     const fresh = (turns: Turn[]) => turns.filter(({ slot, task }) => task !== slot.successor);
     // Place the replacements of working tasks first. If capacity is short, a pending replica would otherwise take it.
