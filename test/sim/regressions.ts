@@ -2306,4 +2306,16 @@ export const regressions: Record<string, Scenario> = {
       { fault: "container crash", host: "a" },
     ],
   },
+  "a slot does not keep its version after a deploy has changed the published address": {
+    seed: 228119876,
+    stack: { a: { replicas: 4 } },
+    steps: [
+      {
+        do: "edit and deploy",
+        service: "a",
+        change: { program: "quick one-shot", label: "skein.publish.address=127.0.0.1" },
+      },
+      { do: "drain", host: "a" },
+    ],
+  },
 };

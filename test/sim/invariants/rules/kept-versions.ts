@@ -38,9 +38,12 @@ const hasItsNetworks = (task: Task, { spec }: Service): boolean =>
 
 const hasPinLabel = (annotations: Task["serviceAnnotations"]) => annotations?.labels["skein.placement.stay"] === "true";
 
-/** No deploy has allowed the task's version on other nodes, networks or ports. */
+const publishAddressIn = (annotations: Task["serviceAnnotations"]) => annotations?.labels["skein.publish.address"];
+
+/** No deploy has allowed the task's version on other nodes, networks, ports or addresses. */
 const staysWithinItsSpec = (task: Task, { spec, pinned }: Service): boolean =>
   (!hasPinLabel(task.serviceAnnotations) || hasPinLabel(spec?.annotations) || pinned || spec?.mode.case === "global") &&
+  publishAddressIn(task.serviceAnnotations) === publishAddressIn(spec?.annotations) &&
   (task.spec?.placement?.constraints ?? []).every((text) => spec?.task?.placement?.constraints.includes(text)) &&
   (spec?.task?.networks ?? []).every(({ target }) => task.spec?.networks.some((own) => own.target === target)) &&
   (spec?.endpoint?.ports ?? []).every(({ publishedPort }) =>
