@@ -77,7 +77,12 @@ const scenarios: readonly Scenario[] = [
         },
         "docker node update --label-add db=true worker-1; deploy",
       ),
-    when: (o) => o.run("docker node update --label-add db=true worker-2; docker node update --label-rm db worker-1"),
+    async when(o) {
+      await o.start("docker node update --label-add db=true worker-2; docker node update --label-rm db worker-1");
+      // Docker reports the old task as ended before its node has stopped it, so the stack can look settled too early.
+      await o.until('test -z "$(on worker-1 containers $DB)"');
+      await o.settle();
+    },
     wanted: { running: { db: "v1" }, data: { shared: ["v1 v1"] }, overlaps: [], outages: ["db"] },
     difference: {
       aspects: ["overlaps", "outages"],
