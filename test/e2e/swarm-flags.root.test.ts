@@ -731,9 +731,16 @@ test("service update: flags add and remove what they name", async () => {
   assert.match(after, /"Healthcheck":\{"Test":\["CMD-SHELL","true"\],"Interval":7000000000/);
   await ok(...quick, "--no-healthcheck", "u");
   assert.ok(JSON.stringify(await specOf("u")).includes('"Test":["NONE"]'));
+  // After a rollback, any write by the managers makes a concurrent update fail, as on Docker.
+  const rolledBack = () =>
+    eventually("the rollback is complete", async () => {
+      return (await host.docker("service", "inspect", "-f", "{{.UpdateStatus.State}}", "u")) === "rollback_completed";
+    });
   await ok("service", "update", "-d", "--rollback", "u");
+  await rolledBack();
   assert.match(JSON.stringify(await specOf("u")), /"Interval":7000000000/, "as before the last update");
   await ok("service", "rollback", "-d", "-q", "u");
+  await rolledBack();
   assert.ok(JSON.stringify(await specOf("u")).includes('"Test":["NONE"]'), "a second rollback undoes the first");
   await refused(["service", "rollback", "-d", "taken"], /service \w{25} does not have a previous spec$/);
   assert.ok(before.includes('"Test":["NONE"]'));
