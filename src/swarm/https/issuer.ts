@@ -52,20 +52,9 @@ export class CertificateIssuer {
   constructor(leader: HttpsLeader) {
     const { clock, log } = leader;
     this.#leader = leader;
-    this.loop = new ReconcileLoop({
-      name: "certificate orders",
-      clock,
-      log,
-      debounceMs: 200,
-      work: () => this.#tick(),
-    });
-    this.recordLoop = new ReconcileLoop({
-      name: "domain records",
-      clock,
-      log,
-      debounceMs: 200,
-      work: () => this.#record(),
-    });
+    const options = { clock, log, debounceMs: 200 };
+    this.loop = new ReconcileLoop({ ...options, name: "certificate orders", work: () => this.#tick() });
+    this.recordLoop = new ReconcileLoop({ ...options, name: "domain records", work: () => this.#record() });
   }
 
   /** Each tick makes at most one attempt, so that it decides on the current settings and labels. */

@@ -1,4 +1,4 @@
-/** Starts the leader's HTTPS loops. Until HTTPS is enabled, they set no timer and call nobody. */
+/** Starts the leader's HTTPS loops. Until HTTPS is enabled, they set no timer and send no request. */
 import { internalNameOf } from "../store/internal-secrets.ts";
 import type { StoreChange } from "../store/store.ts";
 import type { HttpsLeader } from "./context.ts";
