@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { terminateThenKill } from "../../src/base/process/process-supervisor.ts";
 import { systemClock } from "../../src/base/time/clock.ts";
-import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
+import { ensureDaemon } from "../support/faults.ts";
 import { soonStable, TestLab } from "../support/lab.ts";
 import { bootClone, changeAddress, powerOff, powerOn } from "../support/machines.ts";
 import { eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
@@ -98,10 +98,10 @@ describe("clones", () => {
     await eventually("it has moved", async () => (await node("d2", id)) === `ready ${ip(113)}`);
 
     // Docker may keep its forwarding entries for the old address until it is restarted (docs/reference/mixed.md).
-    const { host, state } = hostOf(lab.lab, "d2");
-    assert.ok(state.daemon);
-    await terminateThenKill(state.daemon, HANG_TIMEOUT_MS, systemClock);
-    lab.lab.state.running.d2 = await startDaemon(host, state, "dockerd");
+    const { daemon } = hostOf(lab.lab, "d2").state;
+    assert.ok(daemon);
+    await terminateThenKill(daemon, HANG_TIMEOUT_MS, systemClock);
+    await ensureDaemon(lab, "d2");
     const reached = async () => {
       const [source, target] = [await lab.ok("d2", "ps", "--quiet"), await lab.ok("s3", "ps", "--quiet")];
       const format = "{{.NetworkSettings.Networks.net.IPAddress}}";
