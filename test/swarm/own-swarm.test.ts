@@ -14,9 +14,11 @@ import {
   NodeSpec_Availability,
   ServiceSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { NodeDescriptionSchema, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { createLogger } from "../../src/base/log.ts";
+import { managerPlugin } from "../../src/swarm/manager/control/roles.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
+import { type ManagerFactory, ownManagers } from "../../src/swarm/node/own-manager.ts";
 import type { ControlApi, SwarmNode } from "../../src/swarm/types.ts";
 import { ScriptedExecutor } from "../interop/support/scripted-executor.ts";
 import { flags } from "../support/flags.ts";
@@ -41,16 +43,19 @@ class Host {
   readonly stateDir = mkdtempSync(join(tmpdir(), "skein-swarm-"));
   executor: ScriptedExecutor;
   node: SwarmNode;
+  readonly #managers: ManagerFactory;
 
-  constructor(name: string) {
+  constructor(name: string, managers = ownManagers) {
     this.name = name;
+    this.#managers = managers;
     this.executor = new ScriptedExecutor(name);
     this.node = this.#create();
   }
 
   #create(): SwarmNode {
     const log = createLogger(write, "debug", { host: this.name });
-    return createSwarmNode({ stateDir: join(this.stateDir, "swarm"), executor: this.executor, log });
+    const stateDir = join(this.stateDir, "swarm");
+    return createSwarmNode({ stateDir, executor: this.executor, log, managers: this.#managers });
   }
 
   /** Simulates a daemon restart. */
@@ -218,5 +223,18 @@ describe("a swarm of our own", { skip }, () => {
     assert.throws(() => control(), /This node is not a swarm manager/);
     const id = await manager.node.init(initRequest());
     assert.equal(manager.node.local().nodeId, id);
+  });
+
+  it("does not call a promoted node a worker while its manager has yet to start", async (t) => {
+    const startManager = t.mock.fn(() => Promise.reject(new Error("the store does not start")));
+    const promoted = new Host("w2", { ...ownManagers, startManager });
+    t.after(() => promoted.dispose());
+    promoted.executor.describe = async () =>
+      create(NodeDescriptionSchema, { hostname: "w2", engine: { plugins: [managerPlugin] } });
+    await promoted.join(addr, control().cluster().rootCa?.joinTokens?.worker ?? "");
+    const { id, meta, spec } = control().node(promoted.node.local().nodeId);
+    await control().updateNode(id, meta.version.index, { ...spec, desiredRole: NodeRole.MANAGER });
+    await eventually("it tries to start its manager", () => startManager.mock.callCount() > 0);
+    assert.throws(() => promoted.node.control(), { code: "unavailable", message: /Manager is being prepared/ });
   });
 });

@@ -310,8 +310,8 @@ class HostNode implements SwarmNode {
       if (membership.phase.kind === "inactive" && membership.needsRepair()) throw unavailable(membership.phase.error);
       throw membership.state?.manager ? messages.managerNotReady() : messages.notManager();
     }
-    const { manager } = membership.phase.member;
-    if (!manager) throw messages.notManagerButWorker();
+    const { identity, manager } = membership.phase.member;
+    if (!manager) throw identity.isManager ? messages.managerNotReady() : messages.notManagerButWorker();
     const refusal = manager.refusal();
     if (refusal) throw refusal;
     return manager.control;
