@@ -13,10 +13,12 @@ test("problems are posted once across an election, and the heartbeat ends with t
   await using receiver = await alertReceiver(lab);
   await lab.swarm();
   await lab.ok("one", "node", "promote", "two", "three");
-  await eventually("there are three managers", async () => {
-    const statuses = await lab.ok("one", "node", "ls", "--format", "{{.ManagerStatus}}");
-    return statuses.split("\n").sort().join() === "Leader,Reachable,Reachable";
-  });
+  // The leader lists a new manager before that manager accepts commands.
+  for (const host of ["two", "three"])
+    await eventually(`${host} sees three managers`, async () => {
+      const { stdout } = await lab.try(host, "node", "ls", "--format", "{{.ManagerStatus}}");
+      return stdout.trim().split("\n").sort().join() === "Leader,Reachable,Reachable";
+    });
   const added = await skeinAlerts(lab, "two", "add", `${receiver.url}/hook`, "--heartbeat", `${receiver.url}/beat`);
   assert.equal(added.code, 0, added.stderr);
   await using broken = await alertReceiver(lab);
