@@ -12,13 +12,7 @@ test("problems are posted once across an election, and the heartbeat ends with t
   await using lab = await TestLab.up("alerts", "10.49.1.0/24", { names: ["one", "two", "three"] });
   await using receiver = await alertReceiver(lab);
   await lab.swarm();
-  await lab.ok("one", "node", "promote", "two", "three");
-  // The leader lists a new manager before that manager accepts commands.
-  for (const host of ["two", "three"])
-    await eventually(`${host} sees three managers`, async () => {
-      const { stdout } = await lab.try(host, "node", "ls", "--format", "{{.ManagerStatus}}");
-      return stdout.trim().split("\n").sort().join() === "Leader,Reachable,Reachable";
-    });
+  await lab.promote("one", "two", "three");
   const added = await skeinAlerts(lab, "two", "add", `${receiver.url}/hook`, "--heartbeat", `${receiver.url}/beat`);
   assert.equal(added.code, 0, added.stderr);
   await using broken = await alertReceiver(lab);

@@ -108,10 +108,7 @@ test("a log that fills the disk is named, and its remedy frees the space", async
 });
 
 test("the console shows loading, free disk space, a service that is down, and a lost manager", async () => {
-  await manager("node promote worker-1 worker-2");
-  await eventually("there are three managers", async () =>
-    /^(\w+\n){2}\w+$/.test(await manager("node ls --format {{.ManagerStatus}}")),
-  );
+  await lab.promote("manager", "worker-1", "worker-2");
   await create("db", "worker-2", "--init skein/box sleep 999");
   cable(lab, "worker-2", false);
   await doctorSays(/Nodes +WARNING +2 of 3 ready/);

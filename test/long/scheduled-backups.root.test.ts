@@ -72,8 +72,7 @@ before(async () => {
   await lab.swarm();
   for (const archive of archives)
     await dockerOk(lab.host(HOME), ["load", "-q", "-i", archive], { timeoutMs: 3 * HANG_TIMEOUT_MS });
-  await lab.ok("manager", "node", "promote", HOME, "worker-2");
-  await until("there are three managers", async () => (await docker("node ls")).match(/Reachable/g)?.length === 2);
+  await lab.promote("manager", HOME, "worker-2");
   process.env.BACKUP_DIR = repository;
   mkdirSync(repository);
   writeFileSync(join(scratch, "password"), "secret");

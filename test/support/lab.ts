@@ -110,6 +110,13 @@ export class TestLab implements AsyncDisposable {
     });
   }
 
+  /** Waits until the promoted hosts accept commands. The leader lists them earlier, before they count towards the quorum. */
+  async promote(manager: string, ...hosts: string[]): Promise<void> {
+    await this.ok(manager, "node", "promote", ...hosts);
+    for (const host of hosts)
+      await eventually(`${host} is a manager`, async () => (await this.try(host, "node", "ls")).code === 0);
+  }
+
   /**
    * Waits for a host's ingress network. Docker's agent creates it before it processes further session messages, so an
    * earlier task fails for lack of a load balancer address, whichever engine manages the swarm.
