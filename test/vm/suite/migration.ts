@@ -12,10 +12,10 @@ test("a swarm goes to Skein and back under load, and loses no request and no row
   await using lab = await TestLab.up("rfvm", "10.170.0.0/24", hosts);
   await runMigration(labSite(lab, true), (step) => console.log(new Date().toISOString(), step)).catch((error) => {
     // A host that gossip takes for dead loses its names and routes, so this explains most failed requests.
-    for (const { name, logFile } of lab.lab.spec.hosts) {
+    const gossip = lab.lab.spec.hosts.flatMap(({ name, logFile }) => {
       const lines = readFileSync(logFile, "utf8").match(/^.*(memberlist|gossip|networkdb).*$/gim) ?? [];
-      for (const line of lines) console.log(`${name}: ${line}`);
-    }
-    throw error;
+      return lines.map((line) => `${name}: ${line}`);
+    });
+    throw new Error([error.stack, ...gossip].join("\n"));
   });
 });
