@@ -232,7 +232,8 @@ describe("a swarm of our own", { skip }, () => {
     promoted.executor.describe = async () =>
       create(NodeDescriptionSchema, { hostname: "w2", engine: { plugins: [managerPlugin] } });
     await promoted.join(addr, control().cluster().rootCa?.joinTokens?.worker ?? "");
-    const { id, meta, spec } = control().node(promoted.node.local().nodeId);
+    const { id, meta, spec } = control().node(promoted.node.local().nodeId) ?? assert.fail("the node is not listed");
+    assert.ok(meta?.version && spec);
     await control().updateNode(id, meta.version.index, { ...spec, desiredRole: NodeRole.MANAGER });
     await eventually("it tries to start its manager", () => startManager.mock.callCount() > 0);
     assert.throws(() => promoted.node.control(), { code: "unavailable", message: /Manager is being prepared/ });
