@@ -1,7 +1,7 @@
 /** `skein service pin` and `unpin`: make a service's replicas stay on the nodes of their volumes, or end that. */
 import { Command } from "commander";
 import { call } from "../base/engine-client.ts";
-import { invalid, conflict } from "../base/errors.ts";
+import { invalid } from "../base/errors.ts";
 import type { ServicePinView } from "../diagnostics/inspect/types.ts";
 import { storageName } from "../swarm/volumes/storage.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
@@ -37,9 +37,6 @@ export function pinCommand(action: keyof typeof descriptions): Command {
       const query = flags.multipleWriters ? "?multipleWriters=1" : "";
       const path = `/skein/v1/services/${encodeURIComponent(service)}/${action}${query}`;
       const view = (await call(engineOf(flags), { method: "POST", path })) as ServicePinView;
-      if (flags.multipleWriters && !view.multipleWriters) {
-        throw conflict(`${view.service} is pinned, but --multiple-writers needs every manager upgraded`);
-      }
       if (flags.json) print(JSON.stringify(view, null, 2));
       else printState(view);
     });

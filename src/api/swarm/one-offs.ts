@@ -4,8 +4,8 @@ import { type Node, type Service, ServiceSchema, type Task } from "#proto/docker
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { conflict, forbidden, invalid, unavailable } from "../../base/errors.ts";
 import { swarmId } from "../../base/id.ts";
-import { systemClock } from "../../base/time/clock.ts";
 import { HTTPS_PROXY } from "../../base/net/https-labels.ts";
+import { systemClock } from "../../base/time/clock.ts";
 import { ONE_OFF_CONTAINER_LABEL } from "../../engine/swarm/container.ts";
 import type { Engine } from "../../engine/types.ts";
 import { byAge } from "../../swarm/manager/orchestrator/tasks/task.ts";
@@ -14,7 +14,6 @@ import { allows, boundBy } from "../../swarm/manager/scheduler/pins.ts";
 import { modelTask } from "../../swarm/manager/scheduler/writers.ts";
 import { isLost, isOnNode } from "../../swarm/manager/tasks.ts";
 import { holdsAgainst, volumeHolds } from "../../swarm/manager/volume-moves/holds.ts";
-import { managersLacking } from "../../swarm/specs/features.ts";
 import { isOneOff } from "../../swarm/specs/one-off.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
@@ -82,9 +81,6 @@ export function oneOffRoutes(api: SwarmApi): ApiRoute[] {
       const control = controlOf(api);
       const service = findService(control, request.params.id);
       if (isOneOff(service.spec?.annotations)) throw invalid(`${nameOf(service)} is a one-off itself`);
-      const older = managersLacking(control.nodes(), "one-off").map(nodeNameOf);
-      if (older.length > 0)
-        throw invalid(`a one-off needs every manager upgraded: upgrade Skein on ${older.join(", ")}`);
       const name = body.Name || `${nameOf(service).slice(0, MAX_PREFIX_LENGTH)}-run-${swarmId().slice(-8)}`;
       const spec = oneOffSpec(service, body, name, control.named("network", HTTPS_PROXY)?.id);
       const task = modelTask(create(ServiceSchema, { spec }));

@@ -5,8 +5,6 @@ export interface CronSchedule {
   readonly text: string;
   /** The first tick after a time, both in milliseconds since the epoch. */
   readonly next: (after: number) => number | undefined;
-  /** Whether a step follows a single value, as in `0/6`. Managers before version 0.5 cannot read that. */
-  readonly hasOpenStep: boolean;
   /** Why the author may have meant other times, and how to write either meaning. */
   readonly ambiguity: string | undefined;
 }
@@ -53,8 +51,7 @@ export function parseStoredCron(text: string): CronSchedule | undefined {
     const cron = new Cron(fields.join(" "), { ...zone, mode: "5-part", fixedTimeRule: "no-wildcard" });
     const next = (after: number) => cron.nextRun(new Date(after))?.getTime();
     if (next(0) === undefined) return undefined;
-    const hasOpenStep = fields.some((field, index) => field !== written[index]);
-    return { text, next, hasOpenStep, ambiguity: zoneAmbiguity(timezone) ?? dayAmbiguity(prefix, fields) };
+    return { text, next, ambiguity: zoneAmbiguity(timezone) ?? dayAmbiguity(prefix, fields) };
   } catch {
     return undefined;
   }

@@ -1,7 +1,6 @@
 /** Adds, lists, tests and removes the receivers of `skein alerts`. No result or error contains more of a URL than its host. */
 import { conflict, invalid, notFound } from "../../base/errors.ts";
 import { shortId, swarmId } from "../../base/id.ts";
-import { shown } from "../../base/text.ts";
 import {
   ALERT_STATE,
   type AlertReceiver,
@@ -11,8 +10,6 @@ import {
   RECEIVER_PREFIX,
   storedAlertState,
 } from "../../swarm/alert-records.ts";
-import { managersLacking } from "../../swarm/specs/features.ts";
-import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { AlerterOptions } from "./alerter.ts";
 import { ntfyTopic, testMessage } from "./messages.ts";
@@ -48,8 +45,6 @@ export async function addReceiver(control: ControlApi, given: string, chosen: st
   if (!format) throw invalid(`the format must be one of ${messageFormats.join(", ")} and heartbeat`);
   if (format === "ntfy" && !ntfyTopic(url))
     throw invalid("an ntfy URL must end with its topic, as in https://ntfy.sh/TOPIC");
-  const outdated = managersLacking(control.nodes(), "alerts").map(nodeNameOf);
-  if (outdated.length > 0) throw conflict(`these managers cannot send alerts; upgrade them first: ${shown(outdated)}`);
 
   const all = alertReceivers(control);
   const existing = all.find((other) => other.url === url.href && other.format === format);

@@ -170,9 +170,6 @@ export const trackedKinds = {
     "warn",
     "Change its label `skein.schedule`. Until then, it keeps its times.",
   ),
-  "job-manager-outdated": kind("versions", "bad", "Upgrade Skein on it, or run `docker node demote {name}`."),
-  "pin-manager-outdated": kind("versions", "bad", "Upgrade Skein on it, or run `docker node demote {name}`."),
-  "https-manager-outdated": kind("versions", "bad", "Upgrade Skein on it, or run `docker node demote {name}`."),
   "https-dns": kind(
     "certificates",
     "warn",

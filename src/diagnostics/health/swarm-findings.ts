@@ -1,23 +1,22 @@
 /** The problems that a manager sees in the swarm's state. Pure. */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { count } from "../../base/text.ts";
-import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/status/conditions.ts";
-import { isDuplicateText } from "../../swarm/status/duplicates.ts";
+import { scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
 import { skippedNodes } from "../../swarm/manager/overlay/encryption.ts";
 import { nodesWithoutIpv6Warning } from "../../swarm/manager/overlay/overlay-support.ts";
 import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
+import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/status/conditions.ts";
+import { isDuplicateText } from "../../swarm/status/duplicates.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { nodeRow, type ServiceState, serviceState } from "../rows/rows.ts";
 import type { VolumeRecords } from "../rows/service-data.ts";
-import { scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
-import { nameOf } from "../../swarm/status/names.ts";
-import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
-import type { Finding } from "./types.ts";
-import { withComposeRemedy } from "./compose-remedies.ts";
-import { serviceFinding } from "./service-findings.ts";
-import { hasFeature, hazardWithout, managersLacking } from "../../swarm/specs/features.ts";
 import { withServiceCauses } from "./causes.ts";
+import { withComposeRemedy } from "./compose-remedies.ts";
 import { UNMEASURED } from "./disk-consumers.ts";
+import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
+import { serviceFinding } from "./service-findings.ts";
+import type { Finding } from "./types.ts";
 
 /** Counts all managers and the reachable managers. `spare` is how many more may fail without a loss of quorum. */
 export function quorumOf(nodes: readonly Node[]) {
@@ -78,22 +77,6 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
     ...nodesWithDiskPressure(nodes).map((node) =>
       finding("disk-full", subjectOf(node), { what: DISK_PRESSURE, consumers: UNMEASURED }),
     ),
-    ...managersLacking(nodes, "service-pin").flatMap((node) => {
-      const what = hazardWithout("service-pin", swarm.services());
-      return what ? finding("pin-manager-outdated", subjectOf(node), { what, key: "pin" }) : [];
-    }),
-    ...managersLacking(nodes, "https").flatMap((node) => {
-      const what = hazardWithout("https", swarm.services());
-      return what ? finding("https-manager-outdated", subjectOf(node), { what, key: "https" }) : [];
-    }),
-    // This covers both features, because a manager without `job-schedule` also lacks `schedule-steps`.
-    ...managersLacking(nodes, "schedule-steps").flatMap((node) => {
-      const what = hazardWithout(
-        hasFeature(node, "job-schedule") ? "schedule-steps" : "job-schedule",
-        swarm.services(),
-      );
-      return what ? finding("job-manager-outdated", subjectOf(node), { what, key: "schedule" }) : [];
-    }),
     ...swarm
       .services()
       .flatMap((service) =>

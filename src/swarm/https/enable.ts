@@ -11,7 +11,7 @@ import { httpsCalls } from "../calls/https-calls.ts";
 import { requiredEncryptionOf } from "../manager/overlay/encryption.ts";
 import { meets, parseConstraints } from "../manager/scheduler/constraints.ts";
 import { networkIdsOf } from "../policy/specs.ts";
-import { hasFeature, managersLacking } from "../specs/features.ts";
+import { hasFeature } from "../specs/features.ts";
 import { isIngress } from "../specs/ingress.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import { versionOf } from "../store/objects.ts";
@@ -41,8 +41,6 @@ const unfitNodes = (control: ControlApi): Node[] =>
     .filter((node) => node.description && !(hasFeature(node, "https") && hasFeature(node, "network-policy")));
 
 function checkSwarm(control: ControlApi): void {
-  const old = managersLacking(control.nodes(), "https").map(nodeNameOf);
-  if (old.length > 0) throw conflict(`HTTPS needs this version of Skein on every manager; upgrade ${shown(old)}`);
   if (!control.networks().some(isIngress)) throw conflict("HTTPS needs the ingress network, which has been removed");
   const network = control.named("network", HTTPS_PROXY);
   if (network && !isProxyNetwork(network.spec?.annotations?.labels))

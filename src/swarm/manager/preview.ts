@@ -18,25 +18,25 @@ import type { Reader } from "../store/memory.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../types.ts";
 import { pinsAfterUpdate } from "./control/stay.ts";
 import { tasksToEvict } from "./orchestrator/enforcer.ts";
-import { dataWait, exclusionText } from "./orchestrator/updates/excluded-data.ts";
-import { canManagersRelay, canPrefetch, fetchesFirst, imageKeyOf } from "./orchestrator/fetching/fetch-rules.ts";
+import { canPrefetch, fetchesFirst, imageKeyOf } from "./orchestrator/fetching/fetch-rules.ts";
+import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./orchestrator/fetching/room.ts";
 import { type OrchestratorInputs, storedInputs } from "./orchestrator/inputs.ts";
 import { jobSteps } from "./orchestrator/jobs.ts";
-import { slotHistory, updatedTask } from "./orchestrator/tasks/next-task.ts";
 import { readSlot } from "./orchestrator/slots/read-slot.ts";
-import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./orchestrator/fetching/room.ts";
 import { readSlots } from "./orchestrator/slots/scaling.ts";
 import { isOccupied } from "./orchestrator/slots/slot.ts";
 import { slotSteps } from "./orchestrator/slots/steps.ts";
 import { ownStop, requestedStop } from "./orchestrator/slots/stops.ts";
-import { FilterPipeline } from "./scheduler/filters.ts";
+import { slotHistory, updatedTask } from "./orchestrator/tasks/next-task.ts";
+import { dataWait, exclusionText } from "./orchestrator/updates/excluded-data.ts";
 import { moveWarning } from "./scheduler/data-location.ts";
+import { FilterPipeline } from "./scheduler/filters.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
-import { stays } from "./scheduler/pins.ts";
 import { PinnedPlacer } from "./scheduler/pinned-placement.ts";
+import { stays } from "./scheduler/pins.ts";
 import { book, type Placed } from "./scheduler/place.ts";
-import { isDesiredRunning, isGlobal, isJob, isOver, slotOf, stateOf } from "./tasks.ts";
 import { needsSingleWriter } from "./scheduler/writers.ts";
+import { isDesiredRunning, isGlobal, isJob, isOver, slotOf, stateOf } from "./tasks.ts";
 
 /** A planned task and the task that it replaces. */
 interface PlannedTask {
@@ -90,12 +90,7 @@ function awaitsImages(service: Service, { wishes }: Plan, steps: readonly Previe
     ({ fresh, old, what }) => what === "is replaced" && old && imageKeyOf(old) !== imageKeyOf(fresh),
   );
   const targets = steps.filter(({ what }) => what === "is replaced").map(({ to }) => view.get("node", to));
-  return (
-    changesImage &&
-    fetchesFirst(service) &&
-    canManagersRelay(view) &&
-    targets.every((node) => node && canPrefetch(node))
-  );
+  return changesImage && fetchesFirst(service) && targets.every((node) => node && canPrefetch(node));
 }
 
 const inputsOf = (service: Service, view: Reader, clock: Clock): OrchestratorInputs => ({
@@ -262,7 +257,7 @@ function settle(
 /** Whether an update leaves the old task running while the new one has no node. */
 function keepsRunning(old: Task, fresh: Task, startFirst: boolean, { service, view }: Site): boolean {
   if (stateOf(old) !== TaskState.RUNNING) return false;
-  return startFirst || (fetchesFirst(service) && canManagersRelay(view) && mayWaitForRoom(old, fresh, view));
+  return startFirst || (fetchesFirst(service) && mayWaitForRoom(old, fresh, view));
 }
 
 function fitsWithout(leaving: readonly Task[], task: Task, site: Site): boolean {

@@ -1,13 +1,13 @@
 /**
  * Tests whether this node is reachable at an address, by requesting that a manager connect back to its gossip port.
- * Docker's managers and those of older Skein versions cannot do that. Without a result, the node keeps its address.
+ * Docker's managers cannot do that. Without a result, the node keeps its address.
  */
 import { isIP } from "node:net";
 import { type DialBackResponse, Directory } from "#proto/skein/swarm/nodes_pb.js";
 import { grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
-import { listenForProofs, proofAt } from "../../base/net/address-proof.ts";
 import { canonicalIp, isLoopback } from "../../base/net/address.ts";
+import { listenForProofs, proofAt } from "../../base/net/address-proof.ts";
 import { formatHostPort, type HostPort, hostOfAddress } from "../../base/net/host-port.ts";
 import { GOSSIP_PORT, probePort } from "../../base/net/tcp-probe.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";

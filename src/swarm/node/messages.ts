@@ -56,10 +56,7 @@ export const leavingSuperseded = (dirs: readonly string[]) =>
   );
 
 export const cannotReadmit = () =>
-  new SkeinError(
-    "notImplemented",
-    "this swarm's managers cannot renew an expired certificate: they run Docker or an earlier version of Skein",
-  );
+  new SkeinError("notImplemented", "this swarm's managers cannot renew an expired certificate: they run Docker");
 
 export const duplicateNode = (reason: string) =>
   unavailable(

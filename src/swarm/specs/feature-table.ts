@@ -4,11 +4,8 @@
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { labelRequirements } from "../../base/labels/values.ts";
-import { HTTPS_PROXY, isProxyNetwork } from "../../base/net/https-labels.ts";
-import { hasOpenStep, SCHEDULE_LABEL, scheduleOf } from "../manager/jobs/record.ts";
+import { isProxyNetwork } from "../../base/net/https-labels.ts";
 import { needsPolicy } from "../policy/specs.ts";
-import { nameOf } from "../status/names.ts";
-import { accessOf } from "../volumes/access.ts";
 import { containerOf } from "./image-pin.ts";
 import { isOneOff } from "./one-off.ts";
 
@@ -27,6 +24,7 @@ export interface FeatureDefinition {
 const labelObstacle = (feature: string) => (task: Task) =>
   labelRequirements(task.serviceAnnotations?.labels).find((requirement) => requirement.feature === feature)?.reason;
 
+/** A feature stays here even if this version never asks for it, because a leader of the previous release does. */
 export const featureTable = {
   "network-policy": {
     help: "enforces network policy",
@@ -64,32 +62,18 @@ export const featureTable = {
   "volume-access": {
     help: "runs backup and restore jobs; as a manager, places them on the node that has the data",
     taskObstacle: labelObstacle("volume-access"),
-    managerHazard(service) {
-      if (accessOf(service.spec?.annotations) === "none") return undefined;
-      return `ignores the label skein.volume.access, and would run job ${nameOf(service)} on any node`;
-    },
   },
   "job-schedule": {
     help: "as a manager, runs jobs on their schedule",
-    managerHazard(service) {
-      if (!scheduleOf(service.spec)) return undefined;
-      return `ignores the label ${SCHEDULE_LABEL}, and would run job ${nameOf(service)} at every update`;
-    },
   },
   "schedule-steps": {
     help: "as a manager, reads schedules with a step after a single value, such as `0/6`",
-    managerHazard(service) {
-      if (!hasOpenStep(service.spec)) return undefined;
-      return `cannot read the schedule of job ${nameOf(service)}, and would run it at every update instead`;
-    },
   },
   alerts: {
     help: "as a manager, posts the alerts of `skein alerts` and keeps their URLs secret",
   },
   "service-stop": {
     help: "as a manager, honours `skein compose stop`",
-    managerHazard: (service) =>
-      service.stopped ? `ignores skein compose stop, and would start ${nameOf(service)}` : undefined,
   },
   "one-off": {
     help: "runs the commands of `skein compose run`; as a manager, removes them afterwards",
@@ -97,18 +81,12 @@ export const featureTable = {
   },
   "service-pin": {
     help: "as a manager, honours `skein service pin`",
-    managerHazard: (service) =>
-      service.pinned ? `ignores skein service pin, and could start ${nameOf(service)} without its data` : undefined,
   },
   https: {
     help: "runs the HTTPS proxy and the services behind it; as a manager, gets and delivers certificates",
     taskObstacle: ({ networks }) =>
       networks.some(({ network }) => isProxyNetwork(network?.spec?.annotations?.labels))
         ? "HTTPS not supported"
-        : undefined,
-    managerHazard: (service) =>
-      nameOf(service) === HTTPS_PROXY
-        ? "would neither configure the HTTPS proxies nor renew their certificates"
         : undefined,
   },
 } satisfies Record<string, FeatureDefinition>;

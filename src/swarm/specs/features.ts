@@ -46,16 +46,10 @@ export const managersLacking = (nodes: readonly Node[], feature: FeatureName): N
 export const allManagersSupport = (nodes: readonly Node[], feature: FeatureName): boolean =>
   managersLacking(nodes, feature).length === 0;
 
-/** Says why a node without the feature must not be a manager of these services, if any of them relies on it. */
-export function hazardWithout(feature: FeatureName, services: readonly Service[]): string | undefined {
-  const { managerHazard } = knownFeatures.find(({ name }) => name === feature) ?? {};
-  const hazard = managerHazard && services.map(managerHazard).find(Boolean);
+/** Says why the node must not become a manager of these services. */
+export function promotionObstacle(node: Node, services: readonly Service[]): string | undefined {
+  const hazard = knownFeatures
+    .flatMap(({ name, managerHazard }) => (managerHazard && !hasFeature(node, name) ? services.map(managerHazard) : []))
+    .find(Boolean);
   return hazard && `its version of Skein ${hazard}`;
 }
-
-/** Says why the node must not become a manager of these services. */
-export const promotionObstacle = (node: Node, services: readonly Service[]): string | undefined =>
-  knownFeatures
-    .filter(({ name }) => !hasFeature(node, name))
-    .map(({ name }) => hazardWithout(name, services))
-    .find(Boolean);

@@ -12,8 +12,8 @@
  */
 import * as z from "zod";
 import { SkeinError } from "../../base/errors.ts";
-import type { DataKey } from "../ca/files.ts";
 import { keyId, keyIdOf } from "../ca/encryption-at-rest.ts";
+import type { DataKey } from "../ca/files.ts";
 
 const schema = z.object({
   generation: z.number().int().nonnegative(),
@@ -67,8 +67,8 @@ export function bounded(keys: readonly DataKey[], ring: DataKeyring | undefined)
 /** Whether this value needs to be re-encrypted. */
 export const isStale = (value: Uint8Array, ring: DataKeyring): boolean => keyIdOf(value) !== ring.current;
 
-/** The result of sending a new key to a manager: stored, unreachable, or too old a version. */
-export type KeyringResponse = "kept" | "away" | "older";
+/** The result of sending a new key to a manager: stored or unreachable. */
+export type KeyringResponse = "kept" | "away";
 
 /** Whether a quorum has stored the key. `responses` are from the voting members other than the leader. */
 export function isSafe(responses: readonly KeyringResponse[]): boolean {

@@ -71,7 +71,7 @@ export function stateLostByMove(task: Task): string | undefined {
   return target && `the image's volume ${target}`;
 }
 
-/** Whether the image may declare volumes that the task's node has not reported: it runs Docker or an older Skein. */
+/** Whether the image may declare volumes that the task's node has not reported: it runs Docker. */
 export const hasUnknownState = ({ status }: Task): boolean => status?.mounts === undefined;
 
 export function isLocalVolume({ type, volumeOptions }: Mount): boolean {

@@ -5,13 +5,12 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NodeSchema, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeRole, NodeStatus_State, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
+import { NodeStatus_State, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { createApi } from "../../../src/api/index.ts";
 import { call } from "../../../src/base/engine-client.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { warningOf } from "../../../src/diagnostics/health/findings.ts";
 import { doctorKinds, trackedKinds } from "../../../src/diagnostics/health/kinds.ts";
-import { knownFeatures } from "../../../src/swarm/specs/feature-table.ts";
 import { diskPressurePlugin } from "../../../src/swarm/status/conditions.ts";
 import { eventually } from "../../support/wait.ts";
 import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
@@ -27,9 +26,8 @@ const quiet = {
 const member = (address: string, state: string) => ({ address, state, sinceMs: 1 });
 const node = (id: string, more = {}) =>
   create(NodeSchema, { id, description: { hostname: id }, status: { state: NodeStatus_State.READY }, ...more });
-const plugins = knownFeatures.map(({ name }) => ({ type: "Feature", name }));
 const manager = (id: string, reachability = RaftMemberStatus_Reachability.REACHABLE) =>
-  node(id, { managerStatus: { reachability }, description: { hostname: id, engine: { plugins } } });
+  node(id, { managerStatus: { reachability } });
 
 /** A manager `m1` with these faults. */
 async function hostWith(faults: Record<string, object>) {
@@ -105,14 +103,6 @@ const problems: [string, RegExp, Record<string, object>][] = [
     "disk-full",
     /^node w1 has disk pressure/,
     { nodes: [node("w1", { description: { hostname: "w1", engine: { plugins: [diskPressurePlugin] } } })] },
-  ],
-  [
-    "pin-manager-outdated",
-    /ignores skein service pin/,
-    {
-      nodes: [node("w1", { spec: { desiredRole: NodeRole.MANAGER } })],
-      services: [create(ServiceSchema, { pinned: true })],
-    },
   ],
   ["service-tasks", /^service web: is starting/, { services: [web] }],
   ["gossip-keys", /waiting for its keys/, { gossip: { keys: [] } }],

@@ -8,13 +8,11 @@ import {
   NodeSpec_Availability,
   SecretSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { oneOffRequest, oneOffSpec } from "../../../src/api/swarm/one-off-spec.ts";
 import { httpsFindings } from "../../../src/diagnostics/health/https-findings.ts";
 import { disableHttps, planHttps } from "../../../src/swarm/https/enable.ts";
 import { httpsWarnings } from "../../../src/swarm/https/validate.ts";
 import { networkIdsOf } from "../../../src/swarm/policy/specs.ts";
-import { promotionObstacle } from "../../../src/swarm/specs/features.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { httpsUnderDocker } from "../../../src/takeover/swarm/skein-only.ts";
 import { selfSigned } from "../../support/https/own-certificate.ts";
@@ -23,15 +21,10 @@ import { httpsWorld, MINUTE_MS, nodeIds } from "./world.ts";
 
 const A = "a.example.com";
 
-test("enable needs upgraded managers and free ports, and changes nothing otherwise", async (t) => {
+test("enable needs free ports, and changes nothing otherwise", async (t) => {
   const world = await httpsWorld(t);
-  const { control, store, outside } = world;
-  const setRole = (role: NodeRole) =>
-    store.update((tx) => tx.update("node", { ...(tx.get("node", "n2") ?? assert.fail()), role }));
+  const { control, outside } = world;
   await world.describe("n2", []);
-  await setRole(NodeRole.MANAGER);
-  await assert.rejects(world.enable(), /on every manager; upgrade n2/);
-  await setRole(NodeRole.WORKER);
   const options = { email: "ops@example.com" };
   await assert.rejects(planHttps({ ...world.manager, accepts: async () => true }, options), /a program has it on n2/);
   assert.match(
@@ -56,8 +49,6 @@ test("enable needs upgraded managers and free ports, and changes nothing otherwi
       .sort(),
     ["n1", "n3"],
   );
-  const old = control.node("n2") ?? assert.fail();
-  assert.match(promotionObstacle(old, control.services()) ?? "", /neither configure the HTTPS proxies nor renew/);
 });
 
 test("repeating enable keeps omitted options and the account, and replaces no proxy unless its spec changes", async (t) => {

@@ -1,15 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { NodeSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { knownLabels } from "../../../src/base/labels/table.ts";
-import {
-  announcedFeatures,
-  managersLacking,
-  promotionObstacle,
-  requiredFeatures,
-} from "../../../src/swarm/specs/features.ts";
+import { announcedFeatures, managersLacking, requiredFeatures } from "../../../src/swarm/specs/features.ts";
 
 const allFeatures = announcedFeatures({ "network-policy": true, "volume-move": true });
 const describedWithout = (missing: string) => ({
@@ -46,11 +41,13 @@ test("a node counts as a manager during its promotion and its demotion, once it 
   );
 });
 
-test("only a missing feature that a service relies on prevents a promotion", () => {
-  const annotations = { name: "backup", labels: { "skein.volume.access": "live" } };
-  const services = [create(ServiceSchema, { spec: { annotations } })];
-  const obstacleWithout = (feature: string) =>
-    promotionObstacle(create(NodeSchema, { description: describedWithout(feature) }), services);
-  assert.match(obstacleWithout("volume-access") ?? "", /would run job backup on any node/);
-  assert.equal(obstacleWithout("service-pin"), undefined);
+test("every feature of 0.6 is still announced, because a leader of 0.6 asks for it", () => {
+  const released =
+    `network-policy image-transfer image-prefetch balance volume-move move-checks volume-identity start-check
+    volume-access job-schedule schedule-steps alerts service-stop one-off service-pin https`.split(/\s+/);
+  for (const name of released)
+    assert.ok(
+      allFeatures.some((feature) => feature === name),
+      name,
+    );
 });

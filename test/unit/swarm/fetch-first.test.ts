@@ -6,7 +6,6 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, RegistryImageSchema, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   EngineDescriptionSchema,
-  ManagerStatusSchema,
   Mount_Type,
   NodeStatus_State,
   PortConfig_PublishMode,
@@ -282,10 +281,6 @@ const endsOfWaits: Record<string, (world: Swarm, web: Service) => unknown> = {
       Object.assign(annotations ?? {}, { labels: { "skein.image.prefetch": "false" } }),
     ),
   "a Docker node": (world) => world.describe("n1", []),
-  "an older manager": async (world) => {
-    await world.addNode("n2");
-    await world.describe("n2", [], { managerStatus: create(ManagerStatusSchema) });
-  },
   "a drain's deadline": async (world) => {
     await world.join("n2");
     await world.setAvailability("n1", NodeSpec_Availability.DRAIN, { "skein.drain.deadline": "1s" });

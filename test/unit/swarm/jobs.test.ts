@@ -14,19 +14,12 @@ import {
   SecretSpecSchema,
   type ServiceSpec,
 } from "#proto/docker/swarmkit/specs_pb.js";
-import {
-  Mount_Type,
-  NodeRole,
-  NodeDescriptionSchema,
-  RestartPolicy_RestartCondition,
-  TaskState,
-} from "#proto/docker/swarmkit/types_pb.js";
+import { Mount_Type, RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { jobTable } from "../../../src/cli/jobs.ts";
 import { serviceStates, swarmFindings } from "../../../src/diagnostics/health/swarm-findings.ts";
 import { jobMetrics } from "../../../src/diagnostics/metrics/jobs.ts";
 import { exposition } from "../../../src/diagnostics/metrics/text.ts";
 import { markRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
-import { checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
 import { listJobs } from "../../../src/swarm/manager/jobs/status.ts";
 import { byAge } from "../../../src/swarm/manager/orchestrator/tasks/task.ts";
 import { failJob } from "../../../src/swarm/manager/volume-moves/access.ts";
@@ -340,17 +333,6 @@ test("invalid schedules and combinations are refused", async (t) => {
   await assert.rejects(world.start(await world.deploy("web", 1)), /is not a job/);
 });
 
-test("an older Skein is not promoted; as a manager it is reported, and the label is refused", async (t) => {
-  const world = await swarm(t);
-  await world.job(on("manual"));
-  const node = world.control.node("n1") ?? assert.fail();
-  const description = create(NodeDescriptionSchema, { engine: { plugins: [managerPlugin] } });
-  assert.throws(() => checkPromotable({ ...node, description }, world.control.services()), /until it is upgraded/);
-  await world.store.update((tx) => tx.update("node", { ...node, role: NodeRole.MANAGER }));
-  assert.deepEqual(world.problems(), ["job-manager-outdated"]);
-  await assert.rejects(world.deploy("other", 1, jobSpec(), on("manual")), /not supported by manager n1/);
-});
-
 for (const [text, next] of [
   ["0 3 */1 * 1", Date.UTC(2023, 10, 15, 3)],
   ["TZ=BST 0 3 * * *", Date.UTC(2023, 10, 15, 21)],
@@ -372,16 +354,3 @@ for (const [text, next] of [
     assert.deepEqual(world.tasks(job), []);
   });
 }
-
-test("a step after a single value needs managers that can read it", async (t) => {
-  const world = await swarm(t);
-  await world.job(on("0 0/6 * * *"));
-  const plugins = [managerPlugin, { type: "Feature", name: "job-schedule" }];
-  const description = create(NodeDescriptionSchema, { engine: { plugins } });
-  const node = { ...(world.control.node("n1") ?? assert.fail()), description };
-  assert.throws(() => checkPromotable(node, world.control.services()), /cannot read the schedule/);
-  await world.store.update((tx) => tx.update("node", { ...node, role: NodeRole.MANAGER }));
-  assert.deepEqual(world.problems(), ["job-manager-outdated"]);
-  await assert.rejects(world.deploy("other", 1, jobSpec(), on("0 0/6 * * *")), /write a range/);
-  await world.deploy("other", 1, jobSpec(), on("0 0-23/6 * * *"));
-});

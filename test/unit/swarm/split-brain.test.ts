@@ -11,7 +11,6 @@ import {
   TaskSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
-import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { SplitDetector } from "../../../src/swarm/manager/split-brain/detector.ts";
 import { summarizeState } from "../../../src/swarm/manager/split-brain/summary.ts";
@@ -177,8 +176,6 @@ describe("the detector", () => {
     peers.set("a", { ...forked, fork: undefined });
     // Until the warning has expired.
     await clock.advanceAsync(40_000);
-    assert.equal(await detector.isOwnSwarm([a]), true);
-    peers.set("a", new GrpcError(status.UNIMPLEMENTED, "an earlier version"));
     assert.equal(await detector.isOwnSwarm([a]), true);
   });
 });

@@ -7,7 +7,6 @@ import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/
 import {
   Mount_Type,
   type MountSchema,
-  NodeRole,
   NodeStatus_State,
   PlacementSchema,
   PortConfig_PublishMode,
@@ -19,7 +18,6 @@ import {
   UpdateConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../src/engine/swarm/events.ts";
-import { checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
 import { releaseSlot, writePins } from "../../../src/swarm/manager/control/stay.ts";
 import { pinnedResources } from "../../../src/swarm/manager/dispatcher/pinned-resources.ts";
 import { MAX_PINS } from "../../../src/swarm/manager/scheduler/pins.ts";
@@ -586,18 +584,6 @@ test("stay: a slot that has run requires its volume until it is released, which 
   await world.control.releaseSlot(db.id, 1n);
   await world.update(db, scale(1n));
   assert.deepEqual(world.task(db).requiredVolumes, []);
-});
-
-test("a command's pin needs every manager upgraded, and keeps older nodes from being promoted", async (t) => {
-  const world = await swarm(t);
-  const [db, other] = [await world.deploy(), await world.deploy({ name: "other" })];
-  await world.control.pinService(db.id);
-  const older = create(NodeSchema, { id: "n4", description: { hostname: "n4", engine: { plugins: [managerPlugin] } } });
-  assert.throws(() => checkPromotable(older, world.control.services()), /could start db without its data/);
-  await world.store.update((tx) => tx.create("node", { ...older, role: NodeRole.MANAGER }));
-  await assert.rejects(world.control.pinService(other.id), /upgrade Skein on n4/);
-  await world.control.unpinService(db.id);
-  checkPromotable(older, world.control.services());
 });
 
 test("pins follow a rename and its automatic rollback", async (t) => {

@@ -3,16 +3,15 @@
  * and it passes from a removed service to the next service with the same name.
  */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
-import { nameOf, nodeNameOf } from "../../status/names.ts";
+import { nameOf } from "../../status/names.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { nextTaskOf } from "../orchestrator/tasks/task.ts";
 import { allPins, canBePinned, MAX_PINS, pinnedBy, stays } from "../scheduler/pins.ts";
 import { twinWait, writerInputs } from "../scheduler/writers.ts";
 import { isGlobal } from "../tasks.ts";
 import { rpcError } from "./errors.ts";
-import { writeService } from "./stay.ts";
-import { managersLacking } from "../../specs/features.ts";
 import { formerNameOf } from "./pin-inheritance.ts";
+import { writeService } from "./stay.ts";
 
 export function pinService(tx: Transaction, id: string, wall: number, multipleWriters = false): void {
   const service = tx.get("service", id);
@@ -22,10 +21,6 @@ export function pinService(tx: Transaction, id: string, wall: number, multipleWr
       ? "it is global, so its tasks never change their node"
       : "a one-off or a job with skein.volume.access follows the pin of the service whose volumes it uses";
     throw rpcError("InvalidArgument", `service ${nameOf(service)} cannot be pinned: ${why}`);
-  }
-  const older = managersLacking(tx.all("node"), "service-pin").map(nodeNameOf);
-  if (older.length > 0) {
-    throw rpcError("FailedPrecondition", `a pin needs every manager upgraded: upgrade Skein on ${older.join(", ")}`);
   }
   if (service.pinned && service.multipleWriters === multipleWriters) return;
   writeService(tx, service, { ...service, pinned: true, multipleWriters }, wall);

@@ -7,9 +7,8 @@ import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notFound } from "../../../base/errors.ts";
 import type { Clock } from "../../../base/time/clock.ts";
-import { managersLacking } from "../../specs/features.ts";
 import { isOneOff } from "../../specs/one-off.ts";
-import { nameOf, nodeNameOf } from "../../status/names.ts";
+import { nameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
@@ -66,8 +65,6 @@ export function serviceStopApi(
   return {
     async stopService(id, timeoutSeconds) {
       stoppableService(store.view, id);
-      const older = managersLacking(store.view.all("node"), "service-stop").map(nodeNameOf);
-      if (older.length > 0) throw invalid(`a stop needs every manager upgraded: upgrade Skein on ${older.join(", ")}`);
       await setTimeouts(id, timeoutSeconds);
       await store.update((tx) => tx.update("service", { ...stoppableService(tx, id), stopped: true }));
     },

@@ -3,14 +3,12 @@
  */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { managersLacking } from "../../specs/features.ts";
-import { nameOf, nodeNameOf } from "../../status/names.ts";
-import type { Reader } from "../../store/memory.ts";
+import { nameOf } from "../../status/names.ts";
 import { accessOf } from "../../volumes/access.ts";
 import { isJob } from "../tasks.ts";
-import { hasNoReplicas, hasOpenStep, keepsRun, SCHEDULE_LABEL, scheduleOf } from "./record.ts";
+import { hasNoReplicas, keepsRun, SCHEDULE_LABEL, scheduleOf } from "./record.ts";
 
-export function scheduleProblem(spec: ServiceSpec, view: Reader, before: Service | undefined): string | undefined {
+export function scheduleProblem(spec: ServiceSpec, before: Service | undefined): string | undefined {
   const labels = spec.annotations?.labels ?? {};
   const text = labels[SCHEDULE_LABEL];
   if (text !== undefined && text !== before?.spec?.annotations?.labels[SCHEDULE_LABEL] && !isJob({ spec })) {
@@ -25,14 +23,7 @@ export function scheduleProblem(spec: ServiceSpec, view: Reader, before: Service
   if (accessOf(spec.annotations) === "replace" && (schedule !== "manual" || !hasNoReplicas(spec))) {
     return `skein.volume.access=replace overwrites data, so it needs ${SCHEDULE_LABEL}=manual and --replicas 0; start it with skein job run ${nameOf({ spec })}`;
   }
-  const [older] = scheduleOf(before?.spec) ? [] : managersLacking(view.all("node"), "job-schedule");
-  if (older) return `label ${SCHEDULE_LABEL} is not supported by manager ${nodeNameOf(older)}: upgrade Skein there`;
-  const addsStep = hasOpenStep(spec) && !hasOpenStep(before?.spec);
-  const [unable] = addsStep ? managersLacking(view.all("node"), "schedule-steps") : [];
-  return (
-    unable &&
-    `schedule '${text}' is not supported by manager ${nodeNameOf(unable)}: upgrade Skein there, or write a range before the step, such as 0-23/6`
-  );
+  return undefined;
 }
 
 /** Warns of a stored schedule that would be refused as a new value. */

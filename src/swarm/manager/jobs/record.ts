@@ -22,11 +22,6 @@ const parsedLabel = memoize((spec: ServiceSpec) => labelValue(spec.annotations?.
 export const scheduleOf = (spec: ServiceSpec | undefined): CronSchedule | "manual" | undefined =>
   spec && isJob({ spec }) ? parsedLabel(spec) : undefined;
 
-export function hasOpenStep(spec: ServiceSpec | undefined): boolean {
-  const schedule = scheduleOf(spec);
-  return typeof schedule === "object" && schedule.hasOpenStep;
-}
-
 /** Whether a change between these specs neither starts nor stops a run. */
 export const keepsRun = (before: ServiceSpec | undefined, after: ServiceSpec | undefined): boolean =>
   scheduleOf(before) !== undefined || scheduleOf(after) !== undefined;

@@ -1,12 +1,12 @@
 /** Transfers data keys between managers. Keys travel only over mutual TLS between managers, never through the store. */
 import { type DataKey as Message, DataKeys as Service } from "#proto/skein/swarm/managers_pb.js";
-import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf, unavailable } from "../../../base/errors.ts";
-import { type Channel, GrpcError, grpcCodeOf, status } from "../../../base/grpc/grpc.ts";
+import { type Channel, GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { Handlers } from "../../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../../base/log.ts";
-import type { DataKey } from "../../ca/files.ts";
+import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { KEY_BYTES, keyId } from "../../ca/encryption-at-rest.ts";
+import type { DataKey } from "../../ca/files.ts";
 import type { DataKeys } from "../../store/data-keys.ts";
 import type { KeyringResponse } from "../../store/keyring.ts";
 
@@ -50,7 +50,6 @@ export async function pushKey(connect: Connect, addr: string, key: DataKey, log:
     await channel.client(Service).keep({ keys: [key] }, { timeoutMs: CALL_MS });
     return "kept";
   } catch (error) {
-    if (grpcCodeOf(error) === status.UNIMPLEMENTED) return "older";
     log.warn("failed to send the new data key to a manager; it will have to request it later", {
       manager: addr,
       error,

@@ -8,16 +8,15 @@
  */
 import { randomBytes } from "node:crypto";
 import { Mutex } from "../../../base/async.ts";
-import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
-import type { DataKey } from "../../ca/files.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import { KEY_BYTES } from "../../ca/encryption-at-rest.ts";
+import type { DataKey } from "../../ca/files.ts";
 import type { DataKeys } from "../../store/data-keys.ts";
 import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { EtcdClient } from "../../store/etcd/client.ts";
 import { reencryptValues } from "../../store/etcd/reencrypt.ts";
-import { type KeyringResponse, changedTo, isSafe, nextGeneration, settled } from "../../store/keyring.ts";
-import { rpcError } from "../control/errors.ts";
+import { changedTo, isSafe, type KeyringResponse, nextGeneration, settled } from "../../store/keyring.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { noLeader } from "./errors.ts";
 import type { EtcdMember } from "./plan.ts";
@@ -79,11 +78,6 @@ export class DataKeyRotation {
     const responses = await Promise.all(
       others.map(async (member) => ({ member, answer: await sendKey(member.nodeId, key) })),
     );
-    const older = responses.find(({ answer }) => answer === "older");
-    if (older) {
-      const why = "runs a version of skein that does not support data key rotation: update or demote it first";
-      throw rpcError("FailedPrecondition", `manager ${older.member.nodeId} ${why}`);
-    }
     const voting = responses.filter(({ member }) => !member.learner).map(({ answer }) => answer);
     if (!isSafe(voting)) throw noLeader();
     if (!(await backend.putRing(changedTo(key)))) throw noLeader();

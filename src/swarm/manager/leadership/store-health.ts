@@ -1,10 +1,10 @@
 /**
  * Whether another manager's etcd works. Its health check for the service "Store" fails with FAILED_PRECONDITION and the
- * cause when its etcd has a fault, and with UNAVAILABLE when its etcd knows no leader. Older managers always pass.
+ * cause when its etcd has a fault, and with UNAVAILABLE when its etcd knows no leader.
  */
 import { Health } from "#proto/docker/swarmkit/health_pb.js";
-import type { Clock } from "../../../base/time/clock.ts";
 import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import { responsiveLimit } from "../../../base/time/responsive-time.ts";
 import type { ProbeLink } from "./probes.ts";
 

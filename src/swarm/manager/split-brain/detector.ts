@@ -5,7 +5,6 @@
  */
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { Mutex } from "../../../base/async.ts";
-import { grpcCodeOf, status } from "../../../base/grpc/grpc.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -46,9 +45,6 @@ export interface SplitDetectorOptions {
   readonly clock: Clock;
   readonly log: Logger;
 }
-
-/** The report that is assumed for a manager too old to send one. It indicates no split. */
-const olderManager: SplitReport = { hasQuorum: true, listsPeer: true, warns: false };
 
 export class SplitDetector {
   readonly #options: SplitDetectorOptions;
@@ -197,7 +193,7 @@ export class SplitDetector {
     const responses = [...distinct.values()].map(async (peer) => {
       const report = await exchange(peer, this.#reportFor(peer.nodeId, hasQuorum)).catch((error) => {
         log.debug("failed to exchange reports with a manager", { ...peer, error });
-        return grpcCodeOf(error) === status.UNIMPLEMENTED ? olderManager : undefined;
+        return undefined;
       });
       return report ? [{ ...peer, report, isAtKnownAddress: true }] : [];
     });

@@ -1,15 +1,12 @@
 /** Validates the spec of a backup or restore job, which has the label `skein.volume.access`. This module is pure. */
 import { create } from "@bufbuild/protobuf";
-import { type Service, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { RestartPolicy_RestartCondition } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
-import { managersLacking } from "../../specs/features.ts";
-import { nodeNameOf } from "../../status/names.ts";
-import type { Reader } from "../../store/memory.ts";
 import { accessedVolumes, accessOf } from "../../volumes/access.ts";
 
-export function accessProblem(spec: ServiceSpec, view: Reader, before: Service | undefined): string | undefined {
+export function accessProblem(spec: ServiceSpec): string | undefined {
   const access = accessOf(spec.annotations);
   if (access === "none") return undefined;
   const label = `skein.volume.access=${access}`;
@@ -29,7 +26,5 @@ export function accessProblem(spec: ServiceSpec, view: Reader, before: Service |
     }
     if (labelValue(spec.annotations?.labels, "skein.volume.timeout") === 0) return "skein.volume.timeout must not be 0";
   }
-  if (accessOf(before?.spec?.annotations) === access) return undefined;
-  const [older] = managersLacking(view.all("node"), "volume-access");
-  return older && `${label} is not supported by manager ${nodeNameOf(older)}: upgrade Skein there`;
+  return undefined;
 }

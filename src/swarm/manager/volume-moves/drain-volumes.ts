@@ -21,7 +21,7 @@ function swarmObstacle(node: Node, view: Reader): string | undefined {
   const unable = [node, ...view.all("node").filter(({ managerStatus }) => managerStatus)].find(
     (candidate) => !canMove(candidate),
   );
-  if (unable) return `${nodeNameOf(unable)} runs Docker or an older version of Skein, or lacks rsync`;
+  if (unable) return `${nodeNameOf(unable)} runs Docker or lacks rsync`;
   if (!view.all("node").some((other) => other.id !== node.id && canMove(other)))
     return "no other node can receive volumes";
   return olderManager(view);

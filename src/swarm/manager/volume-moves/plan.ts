@@ -9,20 +9,20 @@ import { notFound } from "../../../base/errors.ts";
 import { composeAdvice, isComposeService } from "../../specs/compose-services.ts";
 import { hasFeature, managersLacking } from "../../specs/features.ts";
 import { nameOf, nodeNameOf } from "../../status/names.ts";
-import { anonymousPaths, isBindPath, mountsOf } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isAccessTask } from "../../volumes/access.ts";
 import type { StoredMovePlan } from "../../volumes/move-status.ts";
 import type { MoveRefusal } from "../../volumes/move-views.ts";
+import { anonymousPaths, isBindPath, mountsOf } from "../../volumes/storage.ts";
 import { FilterPipeline } from "../scheduler/filters.ts";
 import { NodeSet } from "../scheduler/nodes.ts";
 import { boundBy, stays, storedPins } from "../scheduler/pins.ts";
 import { book } from "../scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../tasks.ts";
+import { groupOf, type Member, memberLabel, memberOf, unpinnedVolumes } from "./members.ts";
 import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "./record.ts";
 import { reinstatedTasks } from "./reinstate.ts";
-import { placementAdvice, placementRemedies, convertBind, pinCommandLine } from "./remedies.ts";
-import { groupOf, memberLabel, type Member, memberOf, unpinnedVolumes } from "./members.ts";
+import { convertBind, pinCommandLine, placementAdvice, placementRemedies } from "./remedies.ts";
 import { hasOneReplica, olderManager, unpinnedHome } from "./unpinned.ts";
 
 export interface MoveSubject {
@@ -205,7 +205,7 @@ function nodeRefusals(source: Node, target: Node | undefined, view: Reader): Mov
     ...older.map((node) =>
       refusal(
         `${managers.includes(node) ? "manager" : "node"} ${nodeNameOf(node)} cannot move volumes: ` +
-          "it runs Docker or an older version of Skein, or lacks rsync",
+          "it runs Docker or lacks rsync",
       ),
     ),
   ];

@@ -7,12 +7,11 @@
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type Task, type VolumeMove, VolumeMove_Kind, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { conflict } from "../../../base/errors.ts";
 import { nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { isGone, reportsCopies } from "../../volumes/copies.ts";
+import { reportsCopies } from "../../volumes/copies.ts";
 import { storageName } from "../../volumes/storage.ts";
 import { FilterPipeline } from "../scheduler/filters.ts";
 import { NodeSet } from "../scheduler/nodes.ts";
@@ -41,9 +40,7 @@ export function reinstatedTasks(move: VolumeMove, view: Reader): Task[] {
 export function reinstateObstacle(move: VolumeMove, view: Reader): string | undefined {
   const target = view.get("node", move.targetNodeId);
   if (!target || isLost(target)) return `node ${move.targetName} is down`;
-  const managers = view.all("node").filter((node) => node.role === NodeRole.MANAGER && !isGone(node));
-  const older = [target, ...managers].find((node) => !reportsCopies(node));
-  if (older) return `node ${nodeNameOf(older)} runs an older version of Skein`;
+  if (!reportsCopies(target)) return `node ${move.targetName} runs Docker`;
   if (allMoves(view).some((other) => other.id !== move.id && blocksAccess(other, move.volumes))) {
     return `a move, backup or restore of volume ${move.volumes.join(", ")} has not ended`;
   }

@@ -62,8 +62,7 @@ const Running = z.object({
   pid: z.number(),
   startTicks: z.string(),
   clientPort: z.number(),
-  /** Absent if an older daemon started the process, which then listens for peers on a Unix socket. */
-  peerPort: z.number().optional(),
+  peerPort: z.number(),
   /** Whether the process runs with the single-member timeouts. */
   singleMember: z.boolean().optional(),
 });
@@ -374,7 +373,7 @@ export class EtcdSupervisor {
       return false;
     }
     const found = running.process;
-    if (this.#options.forceNewCluster || running.record.peerPort === undefined) {
+    if (this.#options.forceNewCluster) {
       await terminateThenKill(found, STOP_TIMEOUT_MS, this.#options.clock);
       return false;
     }

@@ -16,18 +16,18 @@ import { followsDataTo } from "../../scheduler/data-location.ts";
 import type { Forecast, PlacementRefusal, PlannedReplacement } from "../../scheduler/forecast.ts";
 import { isDesiredRunning, isLost, isReconnecting, isRefused, stateOf } from "../../tasks.ts";
 import { canCheck } from "../../volume-moves/preflight.ts";
+import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
 import { type Admission, admitReplacements } from "../slots/budget.ts";
 import { handoverOf } from "../slots/causes.ts";
-import { byDigest, canManagersRelay, canPrefetch, checkKey, fetchesFirst, runsImageOf } from "./fetch-rules.ts";
-import type { FetchResult, ImageRequest } from "./image-fetches.ts";
-import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
-import { nextTask } from "../tasks/next-task.ts";
-import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./room.ts";
 import { isOccupied, type OccupiedSlot, type Slot, type WaitReason } from "../slots/slot.ts";
 import { type SlotStep, slotSteps } from "../slots/steps.ts";
 import { asShutDown } from "../slots/stops.ts";
+import { nextTask } from "../tasks/next-task.ts";
 import { createdAt } from "../tasks/task.ts";
 import type { UpdateRun } from "../updates/update-run.ts";
+import { byDigest, canPrefetch, checkKey, fetchesFirst, runsImageOf } from "./fetch-rules.ts";
+import type { FetchResult, ImageRequest } from "./image-fetches.ts";
+import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./room.ts";
 
 /** The nodes of this many queued slots prefetch the image. */
 const LOOKAHEAD = 8;
@@ -81,7 +81,7 @@ export function stepsAfterFetching(
   inputs: FetchInputs | undefined,
   world: OrchestratorInputs,
 ): { steps: SlotStep[]; fetching?: FetchState } {
-  const isNeeded = fetchesFirst(world.service) && slots.some(isReplaced) && canManagersRelay(world.view);
+  const isNeeded = fetchesFirst(world.service) && slots.some(isReplaced);
   if (inputs && isNeeded) return new FetchPlan(run, inputs, world).of(slots);
   const admissions = admitReplacements(slots, run, world);
   return { steps: slots.flatMap((slot) => slotSteps(slot, admissions.get(slot), world)) };

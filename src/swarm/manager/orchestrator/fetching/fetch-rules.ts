@@ -5,7 +5,7 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../../base/labels/values.ts";
-import { allManagersSupport, hasFeature } from "../../../specs/features.ts";
+import { hasFeature } from "../../../specs/features.ts";
 import { containerOf, isImmutable } from "../../../specs/image-pin.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { isDrained, isJob, isOnNode, stateOf } from "../../tasks.ts";
@@ -17,11 +17,6 @@ export const fetchesFirst = (service: Service): boolean =>
   !isJob(service) && labelValue(service.spec?.annotations?.labels, "skein.image.prefetch") === "true";
 
 export const canPrefetch = (node: Node): boolean => hasFeature(node, "image-prefetch");
-
-/**
- * Whether all managers can relay an image ahead of its task. An older one refuses a node that does not have the task.
- */
-export const canManagersRelay = (view: Reader): boolean => allManagersSupport(view.all("node"), "image-prefetch");
 
 /** A key that is equal for tasks that refer to the same image. */
 export function imageKeyOf({ spec, serviceAnnotations }: Task): string {
