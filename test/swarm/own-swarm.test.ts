@@ -23,6 +23,7 @@ import type { ControlApi, SwarmNode } from "../../src/swarm/types.ts";
 import { ScriptedExecutor } from "../interop/support/scripted-executor.ts";
 import { flags } from "../support/flags.ts";
 import { eventually, HANG_TIMEOUT_MS, hold } from "../support/wait.ts";
+import { schemaPlugin } from "../../src/swarm/specs/schema-version.ts";
 
 const skip = spawnSync("etcd", ["--version"]).error ? "needs etcd" : false;
 const write = (line: string) => flags.verbose && process.stderr.write(`${line}\n`);
@@ -230,7 +231,7 @@ describe("a swarm of our own", { skip }, () => {
     const promoted = new Host("w2", { ...ownManagers, startManager });
     t.after(() => promoted.dispose());
     promoted.executor.describe = async () =>
-      create(NodeDescriptionSchema, { hostname: "w2", engine: { plugins: [managerPlugin] } });
+      create(NodeDescriptionSchema, { hostname: "w2", engine: { plugins: [managerPlugin, schemaPlugin] } });
     await promoted.join(addr, control().cluster().rootCa?.joinTokens?.worker ?? "");
     const { id, meta, spec } = control().node(promoted.node.local().nodeId) ?? assert.fail("the node is not listed");
     assert.ok(meta?.version && spec);

@@ -127,6 +127,7 @@ function swarmFacts(control: ControlApi): SwarmFacts {
     networks: control.networks(),
     moves: control.cluster().volumeMoves,
     pins: control.cluster().volumePins,
+    schemaVersion: control.cluster().schemaVersion,
     undeliveredAlerts: alertFindings(control),
     rootExpiresAt: validity(control.cluster().rootCa?.caCert)?.notAfter,
     certificates: new Map(issued),

@@ -170,6 +170,7 @@ export interface SwarmFacts {
   readonly networks: readonly Network[];
   readonly moves?: readonly VolumeMove[];
   readonly pins?: readonly VolumePin[];
+  readonly schemaVersion: number;
   readonly undeliveredAlerts?: readonly Finding[];
   readonly https?: HttpsStatus;
   readonly rootExpiresAt: number | undefined;

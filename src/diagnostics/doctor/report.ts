@@ -65,6 +65,7 @@ function trackedState({ checked, swarm, manager, at }: DoctorFacts): { tracked: 
     services: () => [...swarm.services],
     tasks: () => [...swarm.tasks],
     networks: () => [...swarm.networks],
+    cluster: () => swarm,
   };
   const services = serviceStates(
     snapshot,

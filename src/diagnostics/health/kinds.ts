@@ -170,6 +170,7 @@ export const trackedKinds = {
     "warn",
     "Change its label `skein.schedule`. Until then, it keeps its times.",
   ),
+  "migration-waiting": kind("versions", "warn", "Upgrade Skein on it, or run `docker node demote {name}`."),
   "https-dns": kind(
     "certificates",
     "warn",

@@ -1,5 +1,5 @@
 /** The problems that a manager sees in the swarm's state. Pure. */
-import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Cluster, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { count } from "../../base/text.ts";
 import { scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
 import { skippedNodes } from "../../swarm/manager/overlay/encryption.ts";
@@ -17,6 +17,7 @@ import { UNMEASURED } from "./disk-consumers.ts";
 import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
 import { serviceFinding } from "./service-findings.ts";
 import type { Finding } from "./types.ts";
+import { managersBelowSchema, SCHEMA_VERSION } from "../../swarm/specs/schema-version.ts";
 
 /** Counts all managers and the reachable managers. `spare` is how many more may fail without a loss of quorum. */
 export function quorumOf(nodes: readonly Node[]) {
@@ -43,7 +44,9 @@ export const storeFindings = (warnings: readonly string[]): Finding[] =>
     finding("manager-store", theSwarm, { what: text.replace(/^WARNING: /, ""), key: `store/${at}` }),
   );
 
-export type SwarmSnapshot = Pick<ControlApi, "nodes" | "node" | "services" | "tasks" | "networks">;
+export type SwarmSnapshot = Pick<ControlApi, "nodes" | "node" | "services" | "tasks" | "networks"> & {
+  cluster(): Pick<Cluster, "schemaVersion">;
+};
 
 export function serviceStates(
   swarm: SwarmSnapshot,
@@ -76,6 +79,12 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
     // A host's own report of disk pressure has the same finding ID, so the problem is listed once.
     ...nodesWithDiskPressure(nodes).map((node) =>
       finding("disk-full", subjectOf(node), { what: DISK_PRESSURE, consumers: UNMEASURED }),
+    ),
+    ...(swarm.cluster().schemaVersion < SCHEMA_VERSION ? managersBelowSchema(nodes) : []).map((node) =>
+      finding("migration-waiting", subjectOf(node), {
+        what: "the migration of the swarm's store waits for this manager to start with the new version of Skein",
+        key: "migration",
+      }),
     ),
     ...swarm
       .services()

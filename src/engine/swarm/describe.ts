@@ -14,6 +14,7 @@ import { tunnelPlugins } from "../../swarm/manager/overlay/overlay-support.ts";
 import { wireguardPlugin } from "../../swarm/manager/overlay/wireguard.ts";
 import type { HostResource } from "../generic-resources.ts";
 import { logDrivers } from "../logs/drivers.ts";
+import { schemaPlugin } from "../../swarm/specs/schema-version.ts";
 
 export interface HostFacts {
   readonly hostname: string;
@@ -71,6 +72,7 @@ export function describeHost(facts: HostFacts): NodeDescription {
         // Lets the managers know that this node can be promoted, which a Docker node cannot.
         ...named("Manager", ["skein"]),
         ...named("Network", facts.networkDrivers),
+        schemaPlugin,
         // Lets the managers determine which Docker nodes would be unable to reach their peers.
         ...tunnelPlugins(facts.dataPathAddress ?? ""),
         ...named("Volume", ["local", ...(facts.volumePlugins ?? [])]),

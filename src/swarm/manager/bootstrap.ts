@@ -29,6 +29,7 @@ import type { ObjectStore } from "../store/store.ts";
 import { unlockKeysFor } from "./keys/autolock.ts";
 import { firstKeys } from "./keys/network-keys.ts";
 import type { BootstrapKeys, BootstrapOptions } from "./types.ts";
+import { SCHEMA_VERSION } from "../specs/schema-version.ts";
 
 const DAY_S = 86_400n;
 
@@ -116,6 +117,7 @@ export async function createFirstObjects(
   const ring = firstKeys();
   const cluster = create(ClusterSchema, {
     id: clusterId,
+    schemaVersion: SCHEMA_VERSION,
     spec: withClusterDefaults(options.clusterSpec),
     rootCa: {
       caKey: bytes(keys.rootKeyPem),

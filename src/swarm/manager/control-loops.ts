@@ -21,6 +21,7 @@ import { watchTwinPairs } from "./scheduler/twin-pairs.ts";
 import { watchHeldTasks } from "./scheduler/held-tasks.ts";
 import { watchHostnames } from "./scheduler/host-names.ts";
 import { LateAnswers } from "./scheduler/late-answers.ts";
+import { startMigrator } from "./migrations/migrator.ts";
 
 export interface ControlLoops {
   readonly allocator: Allocator;
@@ -51,6 +52,7 @@ export function startControlLoops(
   const allocator = new Allocator(store, clusterId, clock, log);
   const scheduler = new Scheduler(store, clock, log, callers);
   const loops = [
+    startMigrator(store, clock, log),
     orchestrator,
     allocator,
     scheduler,

@@ -24,6 +24,7 @@ import { cancelStepDown, readSuccessor, type Successor } from "./split-brain/sup
 import { StoreMaintenance } from "./store-maintenance.ts";
 import type { OpenStore } from "./store-member.ts";
 import type { Manager, ManagerOptions } from "./types.ts";
+import { newerSchemaRefusal } from "../specs/schema-version.ts";
 
 /** How long startup waits for a restarted manager. Without a quorum, the store continues to open in the background. */
 const RESTART_TIMEOUT_MS = 4_000;
@@ -311,7 +312,12 @@ export class HostManager implements Manager {
         removed: (nodeId) => this.#transport.disconnectRemoved(nodeId),
         demoted: (nodeId) => this.#transport.disconnectDemoted(nodeId),
         root: () => this.#applyCredentials(),
-        cluster: () => this.#keys.unlockKey.follow(),
+        cluster: () => {
+          // A manager that was stopped during a migration learns of it only as its replica catches up.
+          const refusal = newerSchemaRefusal(store.view);
+          if (refusal) this.#lifetime.fail(unavailable(refusal));
+          else this.#keys.unlockKey.follow();
+        },
       }),
     );
     this.#replica.followManagers(store.view);

@@ -170,9 +170,9 @@ function managerHandlers(
   control: ControlApi,
 ): Handlers<typeof Managers> {
   return {
-    join: async ({ addr }, context) => {
+    join: async ({ addr, schemaVersion }, context) => {
       const { cn } = authority.require(context, managersOnly);
-      const members = await membership.join(cn, addr);
+      const members = await membership.join(cn, addr, schemaVersion);
       const addrOf = (nodeId: string) => store.view.get("node", nodeId)?.managerStatus?.addr ?? "";
       const keys = dataKeys.list;
       return {

@@ -99,7 +99,10 @@ export function swarmStateForDocker(source: Reader, index: bigint, dockerVersion
   const major = Number.parseInt(dockerVersion, 10);
   const objects = copyOf(source);
   for (const cluster of source.all("cluster")) {
-    objects.put("cluster", withUnlockSubsystem(cluster, UNLOCK_SUBSYSTEM, DOCKER_UNLOCK_SUBSYSTEM));
+    objects.put("cluster", {
+      ...withUnlockSubsystem(cluster, UNLOCK_SUBSYSTEM, DOCKER_UNLOCK_SUBSYSTEM),
+      schemaVersion: 0,
+    });
   }
   for (const node of source.all("node")) objects.put("node", { ...node, managerStatus: undefined });
   // Docker would let any service mount them.

@@ -1,6 +1,7 @@
 /** Runs Skein's control loops on an imported store in memory, and reports what they do to tasks and addresses. */
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { clone, create } from "@bufbuild/protobuf";
+import { NodeSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { PluginDescriptionSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { createLogger } from "../../base/log.ts";
 import { VirtualClock } from "../../base/time/virtual-clock.ts";
 import { startControlLoops } from "../../swarm/manager/control-loops.ts";
@@ -9,10 +10,12 @@ import { isOnNode } from "../../swarm/manager/tasks.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { MemoryBackend } from "../../swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../swarm/store/store.ts";
+import type { Transaction } from "../../swarm/store/transaction.ts";
 import { type ImportedObjects, isLiveTask, isUpdating, taskName } from "./convert.ts";
 import { confirm, hostnameOf, nameIn, warn } from "./findings.ts";
 import { fillStore } from "./skein-store.ts";
 import type { TakeoverFinding } from "./types.ts";
+import { managersBelowSchema, schemaPlugin } from "../../swarm/specs/schema-version.ts";
 
 /** Longer than the usual restart delays. */
 const SIMULATED_MS = 60_000;
@@ -40,6 +43,15 @@ const addressesOf = (service: Service | undefined): string[] => [
   ...(service?.endpoint?.ports ?? []).map(({ publishedPort }) => `port ${publishedPort}`),
 ];
 
+/** No node connects in a dry run, and the migrations would wait for the manager's own announcement. */
+function announceSchema(tx: Transaction): void {
+  for (const stored of managersBelowSchema(tx.all("node"))) {
+    const node = clone(NodeSchema, stored);
+    node.description?.engine?.plugins.push(create(PluginDescriptionSchema, schemaPlugin));
+    tx.update("node", node);
+  }
+}
+
 export async function dryRun(imported: ImportedObjects, clusterId: string, now: number): Promise<TakeoverFinding[]> {
   const clock = new VirtualClock(now);
   const complaints = new Set<string>();
@@ -47,6 +59,7 @@ export async function dryRun(imported: ImportedObjects, clusterId: string, now: 
   const backend = new MemoryBackend();
   await fillStore(backend, imported);
   const store = await ObjectStore.open(backend, clock, log);
+  await store.update(announceSchema);
   const loops = startControlLoops(store, clusterId, clock, log);
   await clock.advanceAsync(SIMULATED_MS);
   loops.close();

@@ -8,6 +8,7 @@ import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import type { Transaction, Write } from "../../../src/swarm/store/transaction.ts";
 import { firstZoneOf } from "../fakes/hardware.ts";
 import type { SimHost } from "./host.ts";
+import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 
 export const CLUSTER = "cluster";
 
@@ -27,7 +28,7 @@ export function createSwarm(tx: Transaction, hosts: readonly SimHost[], historyL
   const rootCa = { caKey: Buffer.from("the key of the CA") };
   const settings = withClusterDefaults(create(ClusterSpecSchema));
   Object.assign(settings.orchestration ?? {}, { taskHistoryRetentionLimit: BigInt(historyLimit) });
-  tx.create("cluster", create(ClusterSchema, { id: CLUSTER, rootCa, spec: settings }));
+  tx.create("cluster", create(ClusterSchema, { id: CLUSTER, rootCa, spec: settings, schemaVersion: SCHEMA_VERSION }));
   for (const name of ["ingress", "backend"]) {
     const spec = { annotations: { name }, driverConfig: { name: "overlay" }, ingress: name === "ingress" };
     tx.create("network", create(NetworkSchema, { id: name, spec }));

@@ -16,12 +16,13 @@ import { flags } from "../../support/flags.ts";
 import { watchKeyWrites } from "../../support/key-writes.ts";
 import { DurableState } from "../../support/power-loss.ts";
 import { FakeExecutor } from "../../unit/swarm-agent/support.ts";
+import { schemaPlugin } from "../../../src/swarm/specs/schema-version.ts";
 
 const [dir = "", addr = ""] = process.argv.slice(2);
 const lines: string[] = [];
 const log = createLogger((line) => lines.push(line) && flags.verbose && console.log(line), "info", { addr });
 const executor = new FakeExecutor();
-executor.describe = async () => create(NodeDescriptionSchema, { engine: { plugins: [managerPlugin] } });
+executor.describe = async () => create(NodeDescriptionSchema, { engine: { plugins: [managerPlugin, schemaPlugin] } });
 const [ip = ""] = addr.split(":");
 const hostAddresses = { all: () => [ip], only: () => ip, lastBound: () => ip };
 const stateDir = join(dir, "swarm");

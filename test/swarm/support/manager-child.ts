@@ -12,13 +12,11 @@ import { answer } from "../../../bench/support/process.ts";
 import { IdleHost } from "../../../bench/support/scale-host.ts";
 import { createLogger } from "../../../src/base/log.ts";
 import { createSwarmNode } from "../../../src/swarm/node/node.ts";
+import { schemaPlugin } from "../../../src/swarm/specs/schema-version.ts";
 
 const [stateDir = "", addr = ""] = process.argv.slice(2);
 const lines: string[] = [];
-const plugins = [
-  { type: "Network", name: "overlay" },
-  { type: "Manager", name: "skein" },
-];
+const plugins = [{ type: "Network", name: "overlay" }, { type: "Manager", name: "skein" }, schemaPlugin];
 const executor = new IdleHost(`manager-${addr}`);
 const describe = executor.describe.bind(executor);
 executor.describe = async () => {

@@ -17,6 +17,7 @@ import { aboutHost } from "../../../src/diagnostics/health/findings.ts";
 import { pathFindings } from "../../../src/diagnostics/health/path-findings.ts";
 import { compareListeners } from "../../../src/network/inspect/probes.ts";
 import type { SandboxState } from "../../../src/network/state.ts";
+import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 
 const DAY = 86_400_000;
 const NOW = 1_000 * DAY;
@@ -69,6 +70,7 @@ function report(change: Change = {}) {
     services: [],
     tasks: [],
     networks: [],
+    schemaVersion: SCHEMA_VERSION,
     rootExpiresAt: NOW + 900 * DAY,
     certificates: new Map(),
     ...change.swarm,

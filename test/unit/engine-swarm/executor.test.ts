@@ -13,6 +13,7 @@ import { VERSION } from "../../../src/engine/version.ts";
 import { TaskRejected } from "../../../src/swarm/types.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { makeTask } from "./host.ts";
+import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 
 const none = { secret: () => undefined, config: () => undefined };
 const key = (subsystem: string, lamportTime: bigint) =>
@@ -148,6 +149,7 @@ test("the description is the same each time: a change would restart the session"
       "Network/bridge",
       "Network/null",
       "Network/overlay",
+      `Schema/${SCHEMA_VERSION}`,
       "Volume/local",
     ],
   );

@@ -47,6 +47,8 @@ import { nodeOfPeerUrl, PeerSockets, peerUrl } from "../../../src/swarm/store/et
 import type { ControlApi } from "../../../src/swarm/types.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { createWorld } from "./support/world.ts";
+import { schemaPlugin } from "../../../src/swarm/specs/schema-version.ts";
+import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 
 const { MANAGER, WORKER } = NodeRole;
 const member = (name: string, learner = false): EtcdMember => ({
@@ -125,8 +127,11 @@ test("only a Skein engine is promoted; the last manager and the quorum stay", ()
     id: "x",
     description: { engine: { plugins: [{ type: "Network", name: "overlay" }] } },
   });
-  assert.throws(() => checkPromotable(docker, []), /runs another engine/);
-  checkPromotable(create(NodeSchema, { id: "x", description: { engine: { plugins: [{ type, name }] } } }), []);
+  assert.throws(() => checkPromotable(docker, new ObjectTables()), /runs another engine/);
+  checkPromotable(
+    create(NodeSchema, { id: "x", description: { engine: { plugins: [{ type, name }, schemaPlugin] } } }),
+    new ObjectTables(),
+  );
   const view = (nodes: Node[]) => ({
     all: () => nodes as never[],
     get: () => undefined,

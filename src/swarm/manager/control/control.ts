@@ -274,7 +274,7 @@ export function createControl(options: ControlOptions): ControlApi {
 /** Returns the node with the new spec. Throws if the change is not allowed. */
 function changedNode(node: Node, spec: NodeSpec, view: Reader, working?: ReadonlySet<string>): Node {
   if (spec.desiredRole !== node.spec?.desiredRole) {
-    if (spec.desiredRole === NodeRole.MANAGER) checkPromotable(node, view.all("service"));
+    if (spec.desiredRole === NodeRole.MANAGER) checkPromotable(node, view);
     else checkDemotable(node, view, working);
   }
   if (node.spec?.membership === NodeSpec_Membership.ACCEPTED && spec.membership !== NodeSpec_Membership.ACCEPTED) {

@@ -1,9 +1,10 @@
 /** Checks for promoting and demoting nodes. */
-import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { rpcError } from "./errors.ts";
 import { promotionObstacle } from "../../specs/features.ts";
+import { knownSchemaVersion, schemaObstacle } from "../../specs/schema-version.ts";
 
 /** The plugin that an engine advertises to show that it can run a Skein manager. */
 export const managerPlugin = { type: "Manager", name: "skein" } as const;
@@ -14,8 +15,10 @@ export function isSkeinNode(node: Node | undefined): boolean {
   return node?.description?.engine?.plugins.some((plugin) => plugin.type === type && plugin.name === name) ?? false;
 }
 
-export function checkPromotable(node: Node, services: readonly Service[]): void {
-  const obstacle = isSkeinNode(node) && promotionObstacle(node, services);
+export function checkPromotable(node: Node, view: Reader): void {
+  const obstacle =
+    isSkeinNode(node) &&
+    (schemaObstacle(knownSchemaVersion(node), view) ?? promotionObstacle(node, view.all("service")));
   if (obstacle)
     throw rpcError("FailedPrecondition", `node ${node.id} cannot be promoted until it is upgraded: ${obstacle}`);
   if (isSkeinNode(node)) return;

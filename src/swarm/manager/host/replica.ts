@@ -13,6 +13,7 @@ import type { ManagerOptions } from "../types.ts";
 import type { ManagerKeys } from "./keys.ts";
 import type { ManagerPeers } from "./peers.ts";
 import type { ManagerTransport } from "./transport.ts";
+import { newerSchemaRefusal } from "../../specs/schema-version.ts";
 
 type Member = Pick<StoreMember, keyof StoreMember>;
 
@@ -116,6 +117,8 @@ export class StoreReplica {
       if (bootstrap) forks.setPending(false);
       throw error;
     });
+    const refusal = newerSchemaRefusal(opened.store.view);
+    if (refusal) throw unavailable(refusal);
     if (forces) forks.record(opened.store, nodeId);
     if (!bootstrap && !opened.store.view.get("cluster", clusterId)) {
       throw unavailable(`the swarm store holds no cluster ${clusterId}`);

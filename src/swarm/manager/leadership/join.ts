@@ -6,6 +6,7 @@ import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../../base/g
 import type { Logger } from "../../../base/log.ts";
 import { Backoff } from "../../../base/time/backoff.ts";
 import { fetchUnlockKey } from "../../ca/unlock-key.ts";
+import { SCHEMA_VERSION } from "../../specs/schema-version.ts";
 
 const CALL_MS = 10_000;
 const joinBackoff = { firstMs: 200, maxMs: 2_000 };
@@ -38,7 +39,9 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
       throw new SkeinError("unavailable", "failed to join the managers: no other manager is known");
     const channel = connect(remote);
     try {
-      const response = await channel.client(Managers).join({ addr }, { timeoutMs: CALL_MS, signal });
+      const response = await channel
+        .client(Managers)
+        .join({ addr, schemaVersion: SCHEMA_VERSION }, { timeoutMs: CALL_MS, signal });
       // Autolock may have changed since the certificate was issued.
       return { ...response, unlockKey: await fetchUnlockKey(channel, signal) };
     } catch (error) {

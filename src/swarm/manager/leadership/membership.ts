@@ -8,6 +8,7 @@ import { ManagerStatusSchema, NodeRole, RaftMemberStatus_Reachability } from "#p
 import type { Clock } from "../../../base/time/clock.ts";
 import { GrpcError, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import type { Logger } from "../../../base/log.ts";
+import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { untilNotManager } from "./demotion.ts";
@@ -15,6 +16,7 @@ import type { Members } from "./members.ts";
 import { type EtcdMember, type MembershipStep, planMembership, removable } from "./plan.ts";
 import { type ProbeLink, Probes } from "./probes.ts";
 import { probeOnce, STORE_SERVICE } from "./store-health.ts";
+import { schemaObstacle } from "../../specs/schema-version.ts";
 
 const TICK_MS = 1_000;
 /** The tick interval of a single manager. It has no peers to probe, and a join triggers a tick anyway. */
@@ -34,6 +36,15 @@ export interface MembershipReconcilerOptions {
   readonly probe: (addr: string, service: string) => ProbeLink;
   readonly clock: Clock;
   readonly log: Logger;
+}
+
+function checkSchema(nodeId: string, known: number, view: Reader): void {
+  const obstacle = schemaObstacle(known, view);
+  if (!obstacle) return;
+  throw new GrpcError(
+    status.FAILED_PRECONDITION,
+    `node ${nodeId} cannot be a manager until it is upgraded: ${obstacle}`,
+  );
 }
 
 export class MembershipReconciler {
@@ -75,12 +86,13 @@ export class MembershipReconciler {
   }
 
   /** Adds the caller as a learner. It is promoted to a voting member once it has caught up. */
-  async join(nodeId: string, addr: string): Promise<EtcdMember[]> {
+  async join(nodeId: string, addr: string, schemaVersion: number): Promise<EtcdMember[]> {
     const { clock, log, members, probe, store } = this.#options;
     const node = store.view.get("node", nodeId);
     if (node?.spec?.desiredRole !== NodeRole.MANAGER) {
       throw new GrpcError(status.FAILED_PRECONDITION, `node ${nodeId} has not been promoted to manager`);
     }
+    checkSchema(nodeId, schemaVersion, store.view);
     try {
       await probeOnce(probe(addr, ""));
     } catch (error) {
@@ -98,6 +110,8 @@ export class MembershipReconciler {
     await store.update((tx) => {
       const current = tx.get("node", nodeId);
       if (!current) throw new GrpcError(status.NOT_FOUND, `node ${nodeId} not found`);
+      // A migration may have begun since the first check.
+      checkSchema(nodeId, schemaVersion, tx);
       const reachability = RaftMemberStatus_Reachability.REACHABLE;
       const managerStatus = create(ManagerStatusSchema, { raftId: own?.id ?? 0n, addr, reachability });
       tx.update("node", { ...current, managerStatus });
