@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { pinnedBy } from "../../src/swarm/manager/scheduler/pins.ts";
+import { pinnedBy } from "../../src/swarm/manager/data/pins/pins.ts";
 import { decodeObject } from "../../src/swarm/store/objects.ts";
 
 const read = (name: string) => readFileSync(new URL(`fixtures/${name}`, import.meta.url));

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { dataNodeOf } from "../../src/swarm/manager/volume-moves/unpinned.ts";
+import { dataNodeOf } from "../../src/swarm/manager/data/moves/unpinned.ts";
 import { decodeObject } from "../../src/swarm/store/objects.ts";
 
 const read = (name: string) => readFileSync(new URL(`fixtures/${name}`, import.meta.url));

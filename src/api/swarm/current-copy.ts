@@ -7,7 +7,7 @@ import { type Node, VolumeMoveSchema, type VolumePin } from "#proto/docker/swarm
 import { conflict, invalid, notFound } from "../../base/errors.ts";
 import { shortId, swarmId } from "../../base/id.ts";
 import { nextTaskOf } from "../../swarm/manager/orchestrator/tasks/task.ts";
-import { stays } from "../../swarm/manager/scheduler/pins.ts";
+import { stays } from "../../swarm/manager/data/pins/pins.ts";
 import { isLost } from "../../swarm/manager/tasks.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";

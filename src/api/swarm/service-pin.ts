@@ -1,7 +1,7 @@
 /** The routes of `skein service pin` and `unpin`. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServicePinView } from "../../diagnostics/inspect/types.ts";
-import { pinnedBy, stays } from "../../swarm/manager/scheduler/pins.ts";
+import { pinnedBy, stays } from "../../swarm/manager/data/pins/pins.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { dataWarnings, pinsOfService } from "../../swarm/volumes/pin-warnings.ts";
@@ -10,7 +10,7 @@ import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findService, type SwarmApi, swarmRoute } from "./lookup.ts";
 import { pinView } from "./release.ts";
 import { otherVolumeWarnings } from "./start-warnings.ts";
-import { allowsMultipleWriters } from "../../swarm/manager/scheduler/writers.ts";
+import { allowsMultipleWriters } from "../../swarm/manager/data/writers/writers.ts";
 
 function viewOf(name: string, service: Service | undefined, control: ControlApi, warnings: string[]): ServicePinView {
   if (!service || !stays(service)) return { service: name, pinnedBy: [], pins: [], warnings };

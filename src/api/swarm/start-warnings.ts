@@ -8,7 +8,7 @@ import { shown } from "../../base/text.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { nextTaskOf } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { constraintsOf, meets } from "../../swarm/manager/scheduler/constraints.ts";
-import { allows, boundBy, canBePinned, stays } from "../../swarm/manager/scheduler/pins.ts";
+import { allows, boundBy, canBePinned, stays } from "../../swarm/manager/data/pins/pins.ts";
 import {
   allowsMultipleWriters,
   commonMount,
@@ -17,9 +17,9 @@ import {
   needsSingleWriter,
   twinWait,
   writtenStorage,
-} from "../../swarm/manager/scheduler/writers.ts";
+} from "../../swarm/manager/data/writers/writers.ts";
 import { isDesiredRunning, isInvalid, isJob, isOnNode, isOver } from "../../swarm/manager/tasks.ts";
-import { isScaledToZero } from "../../swarm/manager/volume-moves/first-restore.ts";
+import { isScaledToZero } from "../../swarm/manager/data/moves/first-restore.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { storageName } from "../../swarm/volumes/storage.ts";

@@ -19,9 +19,9 @@ import {
   nestedText,
   nestedVolumesOf,
   startProblems,
-} from "../../swarm/manager/volume-moves/preflight.ts";
-import { checkBeforeCopy } from "../../swarm/manager/scheduler/start-checks.ts";
-import { slotKey } from "../../swarm/manager/volume-moves/record.ts";
+} from "../../swarm/manager/data/moves/preflight.ts";
+import { checkBeforeCopy } from "../../swarm/manager/data/pins/start-checks.ts";
+import { slotKey } from "../../swarm/manager/data/moves/record.ts";
 import { shellWord } from "../../base/quoting.ts";
 
 /** Extra space that the target needs, for data written during the copy and for its file system's overhead. */

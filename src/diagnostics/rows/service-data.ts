@@ -4,16 +4,11 @@
  */
 import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import {
-  dataWait,
-  excludedData,
-  mountedPins,
-  type PinInputs,
-} from "../../swarm/manager/orchestrator/updates/excluded-data.ts";
-import { stays } from "../../swarm/manager/scheduler/pins.ts";
+import { dataWait, excludedData, mountedPins, type PinInputs } from "../../swarm/manager/data/pins/excluded-data.ts";
+import { stays } from "../../swarm/manager/data/pins/pins.ts";
 import { isDesiredRunning, isJob, isLost, isRefused } from "../../swarm/manager/tasks.ts";
-import { isHeldPin } from "../../swarm/manager/volume-moves/access-site.ts";
-import { isUnderWay } from "../../swarm/manager/volume-moves/record.ts";
+import { isHeldPin } from "../../swarm/manager/data/moves/access-site.ts";
+import { isUnderWay } from "../../swarm/manager/data/moves/record.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import { ownsItsVolumes } from "../../swarm/volumes/stateful-slots.ts";
 import { anonymousPaths, isStateful } from "../../swarm/volumes/storage.ts";

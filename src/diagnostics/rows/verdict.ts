@@ -24,7 +24,7 @@ import { familiarImage, taskImage } from "./image-name.ts";
 import type { JobView, ServiceVerdict, VerdictCause } from "./types.ts";
 import { causeTexts } from "./verdict-text.ts";
 import { storedRollout, trialMs } from "../../swarm/manager/orchestrator/rollouts/record.ts";
-import { runTimeMs } from "../../swarm/manager/scheduler/data-location.ts";
+import { runTimeMs } from "../../swarm/manager/data/placement/predecessor.ts";
 
 /** Extra time for the leader to mark an update as completed after its monitor period has ended. */
 const COMPLETION_MS = 1_000;

@@ -14,7 +14,7 @@ import type { RowCache } from "./row-cache.ts";
 import { trafficSource } from "./traffic.ts";
 import type { ContainerRow } from "./types.ts";
 import { usageSource } from "./usage.ts";
-import { stays } from "../../swarm/manager/scheduler/pins.ts";
+import { stays } from "../../swarm/manager/data/pins/pins.ts";
 
 /** The swarm state that is available on a manager. */
 export interface Swarm {

@@ -17,7 +17,7 @@ import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
 import { nodePathEvents } from "./blocked-paths.ts";
 import { recordOf } from "../../swarm/manager/jobs/record.ts";
-import { stays } from "../../swarm/manager/scheduler/pins.ts";
+import { stays } from "../../swarm/manager/data/pins/pins.ts";
 import { lostPinWarning } from "../../swarm/volumes/pin-warnings.ts";
 
 type Change = Parameters<Parameters<ControlApi["onChange"]>[0]>[0];

@@ -17,10 +17,10 @@ import { Reaper } from "./orchestrator/reaper.ts";
 import { Forecaster } from "./scheduler/forecast.ts";
 import { Scheduler } from "./scheduler/scheduler.ts";
 import type { NodeCallers } from "../volumes/volume-search.ts";
-import { watchTwinPairs } from "./scheduler/twin-pairs.ts";
-import { watchHeldTasks } from "./scheduler/held-tasks.ts";
-import { watchHostnames } from "./scheduler/host-names.ts";
-import { LateAnswers } from "./scheduler/late-answers.ts";
+import { watchTwinPairs } from "./data/writers/twin-pairs.ts";
+import { watchHeldTasks } from "./data/writers/held-tasks.ts";
+import { watchHostnames } from "./data/pins/host-names.ts";
+import { LateAnswers } from "./data/placement/late-answers.ts";
 import { startMigrator } from "./migrations/migrator.ts";
 
 export interface ControlLoops {

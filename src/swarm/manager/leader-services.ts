@@ -36,8 +36,8 @@ import { type Authorizer, anyNode, managersOnly } from "./server/auth.ts";
 import { NodeTunnelBroker } from "./server/node-tunnels.ts";
 import { splitAddress } from "./server/server.ts";
 import { lostBy } from "./tasks.ts";
-import { updateCheck } from "./volume-moves/preflight.ts";
-import { VolumeMover } from "./volume-moves/mover.ts";
+import { updateCheck } from "./data/moves/preflight.ts";
+import { VolumeMover } from "./data/moves/mover.ts";
 import type { routedServices, ServiceHandlers } from "./server/callers.ts";
 import { startJournal } from "./journal/journal.ts";
 

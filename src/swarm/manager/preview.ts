@@ -16,7 +16,7 @@ import type { Clock } from "../../base/time/clock.ts";
 import { nameOf } from "../status/names.ts";
 import type { Reader } from "../store/memory.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../types.ts";
-import { pinsAfterUpdate } from "./control/stay.ts";
+import { pinsAfterUpdate } from "./data/pins/changes.ts";
 import { tasksToEvict } from "./orchestrator/enforcer.ts";
 import { canPrefetch, fetchesFirst, imageKeyOf } from "./orchestrator/fetching/fetch-rules.ts";
 import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./orchestrator/fetching/room.ts";
@@ -28,14 +28,14 @@ import { isOccupied } from "./orchestrator/slots/slot.ts";
 import { slotSteps } from "./orchestrator/slots/steps.ts";
 import { ownStop, requestedStop } from "./orchestrator/slots/stops.ts";
 import { slotHistory, updatedTask } from "./orchestrator/tasks/next-task.ts";
-import { dataWait, exclusionText } from "./orchestrator/updates/excluded-data.ts";
-import { moveWarning } from "./scheduler/data-location.ts";
+import { dataWait, exclusionText } from "./data/pins/excluded-data.ts";
+import { moveWarning } from "./data/placement/predecessor.ts";
 import { FilterPipeline } from "./scheduler/filters.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
-import { PinnedPlacer } from "./scheduler/pinned-placement.ts";
-import { stays } from "./scheduler/pins.ts";
+import { PinnedPlacer } from "./data/placement/placer.ts";
+import { stays } from "./data/pins/pins.ts";
 import { book, type Placed } from "./scheduler/place.ts";
-import { needsSingleWriter } from "./scheduler/writers.ts";
+import { needsSingleWriter } from "./data/writers/writers.ts";
 import { isDesiredRunning, isGlobal, isJob, isOver, slotOf, stateOf } from "./tasks.ts";
 
 /** A planned task and the task that it replaces. */

@@ -5,7 +5,7 @@
 import { posix } from "node:path";
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nextTaskOf } from "../manager/orchestrator/tasks/task.ts";
-import { stays } from "../manager/scheduler/pins.ts";
+import { stays } from "../manager/data/pins/pins.ts";
 import { isDesiredRunning } from "../manager/tasks.ts";
 import { composeAdvice, isComposeService } from "../specs/compose-services.ts";
 import { nameOf } from "../status/names.ts";

@@ -9,15 +9,15 @@ import {
   exclusionText,
   mountedPins,
   type PinInputs,
-} from "../manager/orchestrator/updates/excluded-data.ts";
-import { canBePinned, pinnedBy, stays } from "../manager/scheduler/pins.ts";
+} from "../manager/data/pins/excluded-data.ts";
+import { canBePinned, pinnedBy, stays } from "../manager/data/pins/pins.ts";
 import { isDesiredRunning } from "../manager/tasks.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { isBindPath, storageName } from "./storage.ts";
 import { anonymousDataWarnings, leftDataWarnings } from "./left-data.ts";
 import { KnownCopies } from "./copies.ts";
-import { hasStarted } from "../manager/scheduler/data-location.ts";
+import { hasStarted } from "../manager/data/placement/predecessor.ts";
 
 /** The number of warnings is limited, because a service may have thousands of slots. */
 const MAX_WARNINGS = 10;

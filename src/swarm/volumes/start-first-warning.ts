@@ -9,7 +9,7 @@ import { isDirty } from "../manager/orchestrator/tasks/task.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../manager/tasks.ts";
 import { storageName, storageOf } from "./storage.ts";
 import type { ControlApi } from "../types.ts";
-import { needsSingleWriter } from "../manager/scheduler/writers.ts";
+import { needsSingleWriter } from "../manager/data/writers/writers.ts";
 
 /** `service` is the service before the update. An update that replaces no task gets no warning. */
 export function startFirstWarnings(

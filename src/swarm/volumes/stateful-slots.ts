@@ -6,10 +6,10 @@ import type { DataLocation, Node, Service, Task, VolumePin } from "#proto/docker
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { byAge, nextTaskOf } from "../manager/orchestrator/tasks/task.ts";
-import { dataLocationOf, hasStarted } from "../manager/scheduler/data-location.ts";
-import { boundBy, pinnedBy, pinnedSources, stays } from "../manager/scheduler/pins.ts";
+import { dataLocationOf, hasStarted } from "../manager/data/placement/predecessor.ts";
+import { boundBy, pinnedBy, pinnedSources, stays } from "../manager/data/pins/pins.ts";
 import { isDesiredRunning, isDrained, isGlobal, isLost, stateOf } from "../manager/tasks.ts";
-import { isHeldPin } from "../manager/volume-moves/access-site.ts";
+import { isHeldPin } from "../manager/data/moves/access-site.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../status/names.ts";
 import { taskError } from "../status/service-status.ts";
 import type { ControlApi } from "../types.ts";

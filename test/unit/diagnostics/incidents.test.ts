@@ -16,7 +16,7 @@ import { countServices } from "../../../src/diagnostics/rows/degraded.ts";
 import { taskImage } from "../../../src/diagnostics/rows/image-name.ts";
 import { Lookups } from "../../../src/network/flows/lookups.ts";
 import { startJournal } from "../../../src/swarm/manager/journal/journal.ts";
-import { writeMove } from "../../../src/swarm/manager/volume-moves/record.ts";
+import { writeMove } from "../../../src/swarm/manager/data/moves/record.ts";
 import { containerOf, swarmOf } from "../swarm/support/changes.ts";
 import { container } from "../swarm/support/moves.ts";
 import type { Fate } from "../swarm/support/world.ts";

@@ -9,7 +9,7 @@ import {
   dataLocationOf,
   locationForVersion,
   withCurrentLocation,
-} from "../../../src/swarm/manager/scheduler/data-location.ts";
+} from "../../../src/swarm/manager/data/placement/predecessor.ts";
 
 const mounts = [{ type: Mount_Type.VOLUME, source: "data", target: "/data" }];
 

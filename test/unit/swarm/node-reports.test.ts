@@ -9,7 +9,7 @@ import { connectionPair } from "../../../src/base/net/connection-pair.ts";
 import { systemClock } from "../../../src/base/time/clock.ts";
 import { validLogMessages } from "../../../src/swarm/manager/reports/validate.ts";
 import { WriteBudget } from "../../../src/swarm/manager/reports/write-budget.ts";
-import { isProven, withProof } from "../../../src/swarm/manager/volume-copies/proofs.ts";
+import { isProven, withProof } from "../../../src/swarm/manager/data/copies/proofs.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 import { KnownCopies } from "../../../src/swarm/volumes/copies.ts";
 

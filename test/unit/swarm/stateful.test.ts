@@ -18,9 +18,9 @@ import {
   UpdateConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../src/engine/swarm/events.ts";
-import { releaseSlot, writePins } from "../../../src/swarm/manager/control/stay.ts";
-import { pinnedResources } from "../../../src/swarm/manager/dispatcher/pinned-resources.ts";
-import { MAX_PINS } from "../../../src/swarm/manager/scheduler/pins.ts";
+import { releaseSlot, writePins } from "../../../src/swarm/manager/data/pins/changes.ts";
+import { pinnedResources } from "../../../src/swarm/manager/data/pins/pinned-resources.ts";
+import { MAX_PINS } from "../../../src/swarm/manager/data/pins/pins.ts";
 import { stateOf } from "../../../src/swarm/manager/tasks.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";

@@ -19,7 +19,7 @@ import { shortId } from "../../../base/id.ts";
 import { labelValue } from "../../../base/labels/values.ts";
 import { createdAt } from "../../../swarm/manager/orchestrator/tasks/task.ts";
 import { isLost, isOnNode, stateOf } from "../../../swarm/manager/tasks.ts";
-import { isScaledToZero } from "../../../swarm/manager/volume-moves/first-restore.ts";
+import { isScaledToZero } from "../../../swarm/manager/data/moves/first-restore.ts";
 import { containerOf } from "../../../swarm/specs/image-pin.ts";
 import { nodeNameById } from "../../../swarm/status/names.ts";
 import type { ControlApi } from "../../../swarm/types.ts";

@@ -36,7 +36,7 @@ import { type AgentSession, Heartbeats, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
 import { ReportTimes } from "./report-times.ts";
 import { awaitingSession, isKnown, StatusWriter } from "./status.ts";
-import { nodesWithPinsOf, pinnedResources } from "./pinned-resources.ts";
+import { nodesWithPinsOf, pinnedResources } from "../data/pins/pinned-resources.ts";
 import { validDescription, validTaskStatus } from "../reports/validate.ts";
 import { nodeWriteBytes, taskWriteBytes, WriteBudget } from "../reports/write-budget.ts";
 

@@ -16,8 +16,8 @@ import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { confirmPins } from "../control/stay.ts";
-import { recordHostnames } from "../scheduler/host-names.ts";
+import { confirmPins } from "../data/pins/changes.ts";
+import { recordHostnames } from "../data/pins/host-names.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { withWireguardTimes } from "../overlay/wireguard.ts";
 

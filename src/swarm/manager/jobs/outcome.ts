@@ -22,7 +22,7 @@ import { neverRestarts } from "../orchestrator/moves/failover.ts";
 import { shouldRestart } from "../orchestrator/tasks/restarts.ts";
 import { byAge } from "../orchestrator/tasks/task.ts";
 import { isDesiredRunning, isGlobal, isOver, stateOf } from "../tasks.ts";
-import { allMoves, isUnderWay } from "../volume-moves/record.ts";
+import { allMoves, isUnderWay } from "../data/moves/record.ts";
 import { asRun, hasNoReplicas, isOfCurrentRun, iterationOf, recordOf } from "./record.ts";
 
 const { NONE, ACTIVE, STOPPING, SUCCEEDED, FAILED, STOPPED } = JobRun_State;

@@ -6,7 +6,7 @@ import type { ControlApi } from "../../types.ts";
 import { accessedVolumes, accessOf } from "../../volumes/access.ts";
 import { byAge } from "../orchestrator/tasks/task.ts";
 import { isDesiredRunning, isJob, isOnNode, isRefused, stateOf } from "../tasks.ts";
-import { blocksAccess, isUnderWay, jobWaitText } from "../volume-moves/record.ts";
+import { blocksAccess, isUnderWay, jobWaitText } from "../data/moves/record.ts";
 import { currentRun, failureText, hasAttemptFailed, type JobFacts, placeKey } from "./outcome.ts";
 import { cronOf, isOfCurrentRun, isRunActive, scheduleOf } from "./record.ts";
 import { nextTick } from "./ticks.ts";

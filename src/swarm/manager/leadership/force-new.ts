@@ -3,8 +3,8 @@
 import { create } from "@bufbuild/protobuf";
 import { NodeRole, NodeStatus_State, NodeStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import type { ObjectStore } from "../../store/store.ts";
-import { doubtCopies } from "../volume-copies/awaited.ts";
-import { doubtMoves } from "../volume-moves/record.ts";
+import { doubtCopies } from "../data/copies/awaited.ts";
+import { doubtMoves } from "../data/moves/record.ts";
 
 export async function forgetOtherManagers(store: ObjectStore, self: string): Promise<void> {
   await store.update((tx) => {

@@ -17,7 +17,7 @@ import { desiredStateAfter, endIfUnassigned } from "./slots/stops.ts";
 import { datedBefore, hasOutdatedPolicy } from "./tasks/task.ts";
 import type { ServiceEdit } from "./updates/update-status.ts";
 import { waitText } from "./slots/wait-texts.ts";
-import { allPins, renamedPins } from "../scheduler/pins.ts";
+import { allPins, renamedPins } from "../data/pins/pins.ts";
 import { storedRollout } from "./rollouts/record.ts";
 
 /** Once a transaction has this many writes, the remaining slots are left for the next transaction. */

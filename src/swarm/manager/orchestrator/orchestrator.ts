@@ -16,7 +16,7 @@ import { rollbackRefusal } from "../control/rollback-refusal.ts";
 import type { HasReported } from "../dispatcher/report-times.ts";
 import { ReconcileLoop } from "../loop.ts";
 import type { Forecaster } from "../scheduler/forecast.ts";
-import { stays } from "../scheduler/pins.ts";
+import { stays } from "../data/pins/pins.ts";
 import { isGlobal, isInvalid, isLost, isOver, isRefused, stateOf } from "../tasks.ts";
 import { Actions } from "./actions.ts";
 import type { FetchInputs, FetchState } from "./fetching/fetch-first.ts";

@@ -33,8 +33,8 @@ import { hasFeature } from "../../specs/features.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isGone, reportsCopies } from "../../volumes/copies.ts";
 import type { CopyReport, PassStatus, UnfinishedTransfer } from "../../volumes/transfers.ts";
-import { MAX_PINS } from "../scheduler/pins.ts";
-import { isProven } from "../volume-copies/proofs.ts";
+import { MAX_PINS } from "../data/pins/pins.ts";
+import { isProven } from "../data/copies/proofs.ts";
 
 /** A node with many plugins and labels sends a few thousand bytes. */
 const MAX_DESCRIPTION_BYTES = 128 << 10;

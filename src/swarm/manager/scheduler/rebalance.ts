@@ -20,7 +20,7 @@ import type { RebalancePlan } from "../../types.ts";
 import { neverRestarts } from "../orchestrator/moves/failover.ts";
 import { isDesiredRunning, isDrained, isToMove, stateOf } from "../tasks.ts";
 import { type NodeInfo, NodeSet } from "./nodes.ts";
-import { stays } from "./pins.ts";
+import { stays } from "../data/pins/pins.ts";
 import { compareLoads, type NeutralMove, Spread } from "./spread.ts";
 
 const { UPDATING, PAUSED, ROLLBACK_STARTED, ROLLBACK_PAUSED } = UpdateStatus_UpdateState;

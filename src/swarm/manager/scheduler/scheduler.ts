@@ -12,15 +12,15 @@ import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { isAccessTask } from "../../volumes/access.ts";
-import { writePins } from "../control/stay.ts";
+import { writePins } from "../data/pins/changes.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isDesiredRunning, isInvalid, isOnNode, lostBy } from "../tasks.ts";
-import { isSameReport } from "../volume-copies/requests.ts";
-import { admitJob, failJob, lostRestore } from "../volume-moves/access.ts";
-import { holdsAgainst, volumeHolds } from "../volume-moves/holds.ts";
-import { followsDataTo, moveWarning, withCurrentLocation } from "./data-location.ts";
+import { isSameReport } from "../data/copies/requests.ts";
+import { admitJob, failJob, lostRestore } from "../data/moves/access.ts";
+import { holdsAgainst, volumeHolds } from "../data/moves/holds.ts";
+import { followsDataTo, moveWarning, withCurrentLocation } from "../data/placement/predecessor.ts";
 import { FilterPipeline } from "./filters.ts";
-import { keptHostnameFor } from "./host-names.ts";
+import { keptHostnameFor } from "../data/pins/host-names.ts";
 import { type NodeInfo, NodeSet } from "./nodes.ts";
 import {
   allows,
@@ -34,15 +34,15 @@ import {
   storedPins,
   withPins,
   withinLimit,
-} from "./pins.ts";
-import { PinnedPlacer, type PinnedPlacement } from "./pinned-placement.ts";
+} from "../data/pins/pins.ts";
+import { PinnedPlacer, type PinnedPlacement } from "../data/placement/placer.ts";
 import { book, type Placement } from "./place.ts";
 import { hasFreedPlace, yieldingTasks } from "./precedence.ts";
-import { startCheckFor } from "./start-checks.ts";
-import { hasEverStarted, secondWriterWarning, twinWaits, writerInputs } from "./writers.ts";
-import { SEARCH_LIFETIME_MS, VolumeSearches } from "./volume-searches.ts";
+import { startCheckFor } from "../data/pins/start-checks.ts";
+import { hasEverStarted, secondWriterWarning, twinWaits, writerInputs } from "../data/writers/writers.ts";
+import { SEARCH_LIFETIME_MS, VolumeSearches } from "../data/placement/volume-searches.ts";
 import type { NodeCallers } from "../../volumes/volume-search.ts";
-import { withUnanswered } from "./late-answers.ts";
+import { withUnanswered } from "../data/placement/late-answers.ts";
 
 /**
  * Free resources change with every task that starts or stops. Each pass updates the amounts in the errors of this many

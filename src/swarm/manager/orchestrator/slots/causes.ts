@@ -13,8 +13,8 @@ import type { OrchestratorInputs } from "../inputs.ts";
 import { isMoveCause, type MoveCause, type OccupiedSlot, type PacedCause, type SlotUpdate } from "./slot.ts";
 import { isDirty, movesStartFirst } from "../tasks/task.ts";
 import { isRollingBack, isUpdatePaused, updateConfigOf } from "../updates/update-status.ts";
-import { dataWait } from "../updates/excluded-data.ts";
-import { needsSingleWriter } from "../../scheduler/writers.ts";
+import { dataWait } from "../../data/pins/excluded-data.ts";
+import { needsSingleWriter } from "../../data/writers/writers.ts";
 
 export const isOutdated = (task: Task, world: OrchestratorInputs): boolean =>
   isDirty(world.service, task, world.node(task.nodeId));

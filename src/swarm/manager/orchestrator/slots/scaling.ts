@@ -1,7 +1,7 @@
 /** Which slots a service has: one for each replica, or one on each eligible node. This module is pure. */
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { stateOf } from "../../tasks.ts";
-import { stays } from "../../scheduler/pins.ts";
+import { stays } from "../../data/pins/pins.ts";
 import { isOutdated, isUp } from "./causes.ts";
 import { getsNewTask } from "./eligibility.ts";
 import { isInBatch, isWorking, withBatchRetried } from "../rollouts/batch.ts";

@@ -7,7 +7,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { RestartsSchema, type Task, type TaskOrigin, TaskOriginSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { timestampMs } from "../../defaults.ts";
-import { dataLocationOf, locationForVersion, runTimeMs, wasRunning } from "../../scheduler/data-location.ts";
+import { dataLocationOf, locationForVersion, runTimeMs, wasRunning } from "../../data/placement/predecessor.ts";
 import { exitReason, isDesiredRunning, isJob, isLost, isOnNode, isToMove, slotOf, stateOf } from "../../tasks.ts";
 import { isOutdated, isToLeaveNode } from "../slots/causes.ts";
 import type { OrchestratorInputs } from "../inputs.ts";

@@ -26,12 +26,12 @@ import { isStateful } from "../../../volumes/storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { hasStarted } from "../../scheduler/data-location.ts";
+import { hasStarted } from "../../data/placement/predecessor.ts";
 import { isOver, slotOf, stateOf } from "../../tasks.ts";
 import { canonicalTaskSpec } from "./canonical-spec.ts";
 import { isUpdateUnderWay, updateConfigOf } from "../updates/update-status.ts";
 import { taskLabelsKey } from "../../../../base/labels/values.ts";
-import { needsSingleWriter } from "../../scheduler/writers.ts";
+import { needsSingleWriter } from "../../data/writers/writers.ts";
 
 /** Caps the monitor period of a drain or rebalance: an operator is waiting, and a node's pinned tasks may be down. */
 const MAX_MOVE_MONITOR_MS = 30_000;

@@ -1,0 +1,189 @@
+/**
+ * Volume pins. A pin records the node on which a slot has a volume or a bind mount (its "source"), so that the slot's
+ * tasks run only there. A service is pinned by `skein service pin` or the label `skein.placement.stay`. The pins are
+ * stored in the cluster object and refer to volumes and services by name, so they outlast tasks, services, nodes and
+ * leaders. This module is pure.
+ *
+ * A pin is provisional from a task's assignment until it has started, so that services which share a volume are placed
+ * together.
+ */
+import { create } from "@bufbuild/protobuf";
+import {
+  type Node,
+  type Service,
+  type Task,
+  type VolumeIdentity,
+  VolumeIdentitySchema,
+  type VolumePin,
+  VolumePinSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import { type Annotations, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { labelValue } from "../../../../base/labels/values.ts";
+import { isOneOff } from "../../../specs/one-off.ts";
+import type { Reader } from "../../../store/memory.ts";
+import { accessOf } from "../../../volumes/access.ts";
+import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf } from "../../../volumes/storage.ts";
+import { isDesiredRunning, isGlobal, isLost, isOnNode } from "../../tasks.ts";
+import { hasStarted } from "../placement/predecessor.ts";
+
+/** Bounds the cluster object, which is rewritten with each new pin. */
+export const MAX_PINS = 5_000;
+
+export const serviceName = (service: Service): string => service.spec?.annotations?.name ?? "";
+
+/** A global service's tasks never move, and a one-off or a job with `skein.volume.access` only follows the pins of others. */
+export const canBePinned = (service: Service): boolean =>
+  !isGlobal(service) && accessOf(service.spec?.annotations) === "none" && !isOneOff(service.spec?.annotations);
+
+export const hasPinLabel = (annotations: Annotations | undefined): boolean =>
+  labelValue(annotations?.labels, "skein.placement.stay") === "true";
+
+/** How a service was pinned: by `skein service pin`, or by the label `skein.placement.stay`. */
+export type PinOrigin = "command" | "label";
+
+/** What pins a service. Uses its current labels, since changing one replaces no task. */
+export function pinnedBy(service: Service): PinOrigin[] {
+  if (!canBePinned(service)) return [];
+  const origins: PinOrigin[] = service.pinned ? ["command"] : [];
+  if (hasPinLabel(service.spec?.annotations)) origins.push("label");
+  return origins;
+}
+
+/** Whether the service is pinned, so that its slots stay on the nodes that have their data. */
+export const stays = (service: Service): boolean => pinnedBy(service).length > 0;
+
+export const placeOfPin = (pin: Pick<VolumePin, "nodeId" | "slot" | "serviceName">): string =>
+  `${pin.nodeId} ${pin.slot} ${pin.serviceName}`;
+
+/** Equal to `placeOfPin` for the pins of a task's slot on its node. The service may have been renamed or removed. */
+export function placeOfTask({ nodeId, slot, serviceId, serviceAnnotations }: Task, view: Reader): string {
+  const annotations = view.get("service", serviceId)?.spec?.annotations ?? serviceAnnotations;
+  return placeOfPin({ nodeId, slot, serviceName: annotations?.name ?? "" });
+}
+
+export const allPins = (view: Reader): readonly VolumePin[] => view.all("cluster")[0]?.volumePins ?? [];
+
+/** The pins in force. A provisional one lapses when its task has ended or was lost without starting. */
+export function storedPins(view: Reader): readonly VolumePin[] {
+  const pins = allPins(view);
+  const claims = (task: Task) =>
+    hasStarted(task) || (isOnNode(task) && (isDesiredRunning(task) || !isLost(view.get("node", task.nodeId))));
+  const nodeIds = new Set(pins.flatMap((pin) => (pin.provisional ? pin.nodeId : [])));
+  const tasks = [...nodeIds].flatMap((id) => view.tasksOfNode(id).filter(claims));
+  const claimed = new Set(tasks.map((task) => placeOfTask(task, view)));
+  const kept = pins.filter((pin) => !pin.provisional || pin.chosen || claimed.has(placeOfPin(pin)));
+  return kept.length === pins.length ? pins : kept;
+}
+
+export const pinnedSources = (task: Task): string[] => pinnableStorageOf(task).map(({ source }) => source);
+
+/** Whether a task's process is known to have run. In STARTING, the container may yet fail to start. */
+export const confirmsPins = (task: Task): boolean => hasStarted(task) && task.status?.state !== TaskState.STARTING;
+
+/**
+ * The volumes that must already exist when the task starts, because they have been used on this node. A volume with a
+ * `device` option is left out: its data is stored elsewhere, so it can be recreated.
+ */
+export const requiredVolumes = (pins: readonly VolumePin[], task: Task, nodeId: string): string[] =>
+  pinnableStorageOf(task)
+    .filter(({ isLocalVolume, mount }) => (isLocalVolume && deviceOf(mount) === "") || isPluginVolume(mount))
+    .filter(({ source }) => pins.some((pin) => pin.source === source && pin.nodeId === nodeId && !pin.provisional))
+    .map(({ mount }) => mount.source);
+
+/** Whether the service was the first to use the volume that has these pins, or has inherited it. */
+export const ownsVolume = (pins: readonly VolumePin[], name: string): boolean =>
+  pins[0]?.serviceName === name || pins.some((pin) => pin.inherited && pin.serviceName === name);
+
+/**
+ * The pins that bind a slot for one source; any of their nodes will do. The service that first used a volume places its
+ * replicas freely (but see `boundBy`), since each node has a volume of that name. Other services follow it. Bind mounts
+ * are not followed: unrelated services mount the same socket or log directory.
+ */
+function pinsOf(pins: readonly VolumePin[], name: string, slot: bigint, source: string): VolumePin[] {
+  const all = pins.filter((pin) => pin.source === source);
+  const own = all.filter((pin) => pin.serviceName === name && pin.slot === slot);
+  if (own.length > 0 || isBindPath(source) || ownsVolume(all, name)) return own;
+  const sameSlot = all.find((pin) => pin.slot === slot);
+  return sameSlot ? [sameSlot] : all;
+}
+
+export const sharesVolumesWithReplicas = ({ serviceAnnotations }: Task): boolean =>
+  labelValue(serviceAnnotations?.labels, "skein.replica.volumes") === "shared";
+
+/** The pin of the service's lowest slot for a source, if it has any. */
+const firstReplicaPin = (pins: readonly VolumePin[], name: string, source: string): VolumePin[] =>
+  pins
+    .filter((pin) => pin.source === source && pin.serviceName === name)
+    .sort((a, b) => Number(a.slot - b.slot))
+    .slice(0, 1);
+
+/**
+ * The pins that restrict where the task may run, as one list for each of its pinned sources. A slot that has data of
+ * its own does not follow another replica, which may be on another node.
+ */
+export function boundBy(pins: readonly VolumePin[], name: string, task: Task): VolumePin[][] {
+  const storage = pinnableStorageOf(task);
+  const bound = storage.map(({ source }) => pinsOf(pins, name, task.slot, source));
+  const follows =
+    sharesVolumesWithReplicas(task) && !bound.flat().some((pin) => pin.serviceName === name && pin.slot === task.slot);
+  return storage
+    .map(({ source, isLocalVolume }, at) => {
+      const first = follows && isLocalVolume ? firstReplicaPin(pins, name, source) : [];
+      return first.length > 0 ? first : (bound[at] ?? []);
+    })
+    .filter((found) => found.length > 0);
+}
+
+/** Whether the node has every source in `bound`, which is a result of `boundBy`. */
+export const allows = (bound: readonly VolumePin[][], node: Node): boolean =>
+  bound.every((pins) => pins.some(({ nodeId, displaced }) => nodeId === node.id && !displaced));
+
+/** The generations that the task's volumes must have on this node. */
+export const requiredData = (bound: readonly VolumePin[][], nodeId: string): VolumeIdentity[] =>
+  bound.flatMap((pins) => {
+    const pin = pins.find((candidate) => candidate.nodeId === nodeId && candidate.dataId !== "");
+    return pin
+      ? create(VolumeIdentitySchema, { name: pin.source, dataId: pin.dataId, generation: pin.generation })
+      : [];
+  });
+
+/** The pins with this task's slot pinned to `node`; the same array if it already is. */
+export function withPins(pins: readonly VolumePin[], name: string, task: Task, node: Node): readonly VolumePin[] {
+  let result = pins;
+  for (const source of pinnedSources(task)) {
+    const at = result.findIndex((pin) => pin.source === source && pin.serviceName === name && pin.slot === task.slot);
+    if (result[at]?.nodeId === node.id) continue;
+    const hostname = node.description?.hostname ?? "";
+    const pin = create(VolumePinSchema, {
+      source,
+      serviceName: name,
+      slot: task.slot,
+      nodeId: node.id,
+      hostname,
+      provisional: !confirmsPins(task),
+      checkId: result.find((other) => other.source === source && other.nodeId === node.id)?.checkId ?? task.id,
+    });
+    result = at < 0 ? [...result, pin] : result.with(at, pin);
+  }
+  return result;
+}
+
+/** Pins name their service, so they must follow a rename. */
+export function renamedPins(pins: readonly VolumePin[], before: Service, after: Service): readonly VolumePin[] {
+  const oldName = serviceName(before);
+  const name = serviceName(after);
+  if (oldName === name || !stays(after) || !pins.some((pin) => pin.serviceName === oldName)) return pins;
+  return pins
+    .filter((pin) => pin.serviceName !== name)
+    .map((pin) => (pin.serviceName === oldName ? { ...pin, serviceName: name } : pin));
+}
+
+/** Drops the oldest pins of removed services until the limit is met; undefined if it cannot be. */
+export function withinLimit(pins: readonly VolumePin[], view: Reader): readonly VolumePin[] | undefined {
+  let excess = pins.length - MAX_PINS;
+  if (excess <= 0) return pins;
+  const kept = pins.filter((pin) => view.byName("service", pin.serviceName) !== undefined || excess-- <= 0);
+  return kept.length <= MAX_PINS ? kept : undefined;
+}
+
+export const PINS_FULL = `too many pinned volumes: the limit is ${MAX_PINS}`;
