@@ -2,8 +2,21 @@
 version: "3.9"
 
 x-job: &job
-  image: postgres-restic # the database's image with restic 0.17 or later
-  entrypoint: [bash, -eo, pipefail, -c]
+  image: postgres-restic # the database's image with restic 0.17 or later, and CA certificates
+  # Runs the job's command once the repository has answered, because restic itself retries for 15 minutes.
+  entrypoint:
+    - bash
+    - -eo
+    - pipefail
+    - -c
+    - |
+      opened=0 # 10 if there is no repository yet
+      errors=$$(timeout -s KILL 40 restic cat config --no-lock -o s3.retries=1 2>&1 >/dev/null) || opened=$$?
+      if [ $$opened != 0 ] && [ $$opened != 10 ]; then
+        echo "Failed to open the repository: $${errors:-no answer within 40 seconds}" >&2
+        exit 1
+      fi
+      eval "$$0"
   environment:
     RESTIC_REPOSITORY: ${REPOSITORY:?such as s3:https://s3.example.com/BUCKET}
     RESTIC_PASSWORD_FILE: /run/secrets/restic_password
@@ -60,7 +73,7 @@ services:
           tag=$$(date -u +since-%Y-%m-%dT%H:%M:%SZ)
           psql -qc "alter database \"$$PGDATABASE\" set backup.tag = '$$tag'"
         fi
-        restic cat config --no-lock >/dev/null 2>&1 || restic init # never replaces a repository
+        [ $$opened = 0 ] || restic init
         restic unlock # only stale locks
         # pg_dumpall saves the roles, and runs pg_dump for each database. If it fails, restic stores no snapshot.
         restic backup --retry-lock 1h --host $$SERIES --tag $$tag --stdin-filename all.sql --stdin-from-command -- pg_dumpall

@@ -5,7 +5,14 @@ version: "3.9"
 
 x-restic: &restic
   image: restic/restic
-  entrypoint: [sh, -ec]
+  # Runs the job's command once the repository has answered, because restic itself retries for 15 minutes.
+  entrypoint:
+    - sh
+    - -ec
+    - |
+      errors=$$(timeout -s KILL 40 restic cat config --no-lock -o s3.retries=1 2>&1 >/dev/null) ||
+        { echo "Failed to open the repository: $${errors:-no answer within 40 seconds}" >&2; exit 1; }
+      eval "$$0"
   environment:
     # Any restic backend will do. Pass its credentials as secrets.
     RESTIC_REPOSITORY: /repository
