@@ -34,7 +34,7 @@ await docker("commit", container, "traefik:v3");
 
 await using _names = await serveNames(lab, new Map([[DOMAIN, [lab.host("manager").address]]]));
 using pebble = await startPebble(lab, 14_000);
-await skeinOk(lab, "manager", "https", "enable", "--yes", "--email", "ops@example.com", ...pebble.flags);
+await skeinOk(lab, "manager", "https", "enable", "--yes", "--email", "ops@shop.test", ...pebble.flags);
 await docker("network", "create", "--driver", "overlay", "traefik");
 const labels = [
   `skein.https.3000.domains=${DOMAIN}`,

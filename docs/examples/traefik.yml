@@ -1,6 +1,6 @@
 # Two sites behind Traefik, with HTTPS.
 #
-#   ACME_EMAIL=ops@example.com docker stack deploy -c traefik.yml site
+#   ACME_EMAIL=YOUR-EMAIL docker stack deploy -c traefik.yml site
 version: "3.9"
 
 services:

@@ -35,9 +35,9 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein hosts add --manager one --advertise-addr one=203.0.113.11 admin@one root@two:2222",
   ],
   "skein hosts upgrade": ["skein hosts upgrade", "skein hosts upgrade --package packages/ admin@one admin@two"],
-  "skein https": ["skein https enable --email ops@example.com", "skein https ls"],
+  "skein https": ["skein https enable --email YOUR-EMAIL", "skein https ls"],
   "skein https enable": [
-    "skein https enable --email ops@example.com",
+    "skein https enable --email YOUR-EMAIL",
     "skein https enable --constraint node.role==manager --trusted-proxies 192.0.2.0/24",
   ],
   "skein https disable": ["skein https disable"],

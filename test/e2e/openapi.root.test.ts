@@ -178,7 +178,7 @@ test("every route responds as described", async () => {
   await check("DELETE old-copies/{id}/{volume}", "old-copies/third/restored");
 
   // Nothing listens at this CA. The image has no HAProxy, so the proxy keeps waiting for its configuration.
-  const https = { email: "ops@example.com", directory: "https://127.0.0.1:1/", image: "alpine" };
+  const https = { email: "ops@shop.test", directory: "https://127.0.0.1:1/", image: "alpine" };
   await check("GET https/node/ports");
   await check("GET https/node/paths");
   await check("POST https/plan", "", https);

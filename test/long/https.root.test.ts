@@ -34,7 +34,7 @@ let serial: string;
 
 const docker = (...args: string[]) => lab.ok("m1", ...args);
 const skein = (...args: string[]) => skeinOk(lab, "m1", ...args);
-const enable = (...flags: string[]) => trySkein(lab, "m1", "https", "enable", "--email", "ops@example.com", ...flags);
+const enable = (...flags: string[]) => trySkein(lab, "m1", "https", "enable", "--email", "ops@shop.test", ...flags);
 const update = (...args: string[]) => ["service", "update", "--detach", "--no-resolve-image", ...args];
 const create = (name: string, ...args: string[]) => [
   "service",
@@ -152,7 +152,7 @@ test("nothing runs before enable, which names whatever has its ports, and asks f
 });
 
 test("one label gives three nodes one certificate from one order, and Chromium loads the site through each", async () => {
-  await skein("https", "enable", "--yes", "--email", "ops@example.com", ...pebble.flags);
+  await skein("https", "enable", "--yes", "--email", "ops@shop.test", ...pebble.flags);
   const output = await deployed("shop", { "skein.https.3000.domains": SHOP });
   assert.match(output, /shop_api: https:\/\/shop\.example\.com \(certificate valid until [\d-]+\)/);
   serial = await visitor.serial(nodes, SHOP);

@@ -43,7 +43,10 @@ export function mergedOptions(stored: HttpsOptions = defaults, given: GivenOptio
   if (email === "") throw invalid("the CA needs an email address for the account; add --email ADDRESS");
   // The address becomes a file name for lego.
   if (email.length > 200 || !/^\w[\w.+'=-]*@[\w-]+(\.[\w-]+)+$/.test(email))
-    throw invalid(`invalid email address ${JSON.stringify(email)}`);
+    throw invalid(`invalid email address ${JSON.stringify(email)}; give --email an address of your own`);
+  // RFC 2606. A private CA may have accepted the stored address.
+  if (email !== stored.email && /[@.]example(\.(com|net|org))?$/i.test(email))
+    throw invalid(`the domain of ${email} is reserved for examples, and CAs refuse it; give an address of your own`);
   if (URL.parse(directory)?.protocol !== "https:")
     throw invalid(`invalid ACME directory ${JSON.stringify(directory)}: must be an https:// URL`);
   if (image !== "" && !isImageReference(image)) throw invalid(`invalid image ${JSON.stringify(image)}`);

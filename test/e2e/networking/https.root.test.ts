@@ -13,7 +13,7 @@ test("one label gives every node one certificate from one order", async () => {
   await lab.ok("manager", "load", "--input", await httpsArchive("proxy"));
   await using _names = await serveNames(lab, new Map([["shop.example.com", [lab.host("manager").address]]]));
   using pebble = await startPebble(lab, 14_000);
-  await skeinOk(lab, "manager", "https", "enable", "--yes", "--email", "ops@example.com", ...pebble.flags);
+  await skeinOk(lab, "manager", "https", "enable", "--yes", "--email", "ops@shop.test", ...pebble.flags);
   await lab.ok("manager", "network", "create", "--driver", "overlay", "https-shop");
   const networks = ["--network", "https-shop", "--network", "skein-https"];
   const site = ["--label", "skein.https.80.domains=shop.example.com", ...networks, "skein/hello"];

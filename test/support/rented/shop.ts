@@ -44,6 +44,7 @@ export async function openShop(held: AsyncDisposableStack, subnet: string, certi
     // The laptop has no engine with which to build the package. test/host/images.ts covers that.
     [/skein hosts \w+/g, "$& --package /srv/packages"],
     ["skein https enable", `$& --acme-directory ${pebble.directory} --acme-ca /srv/ca.pem`],
+    ["YOUR-EMAIL", "ops@shop.test"],
     ["https://s3.example.com/BUCKET", bucket],
     ["https://ntfy.sh/YOUR-TOPIC", `${chat.url}/topic`],
   ];

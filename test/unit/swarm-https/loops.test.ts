@@ -119,7 +119,7 @@ test("an order that fails with settings that have been corrected meanwhile is re
   world.outside.caError = "invalid contact";
   await world.site("shop", A);
   await world.run(2_000);
-  await world.enable({ email: "corrected@example.com" });
+  await world.enable({ email: "corrected@shop.test" });
   assert.equal(world.outside.orders.length, 2);
 });
 

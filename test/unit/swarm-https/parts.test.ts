@@ -9,6 +9,7 @@ import { judge, serviceSubject } from "../../../src/base/policy/verdict.ts";
 import { coversAddress } from "../../../src/network/inspect/host-listeners.ts";
 import { parseCertificate } from "../../../src/swarm/https/certificate.ts";
 import { legoError } from "../../../src/swarm/https/lego.ts";
+import { mergedOptions } from "../../../src/swarm/https/options.ts";
 import { dnsProblemOf } from "../../../src/swarm/https/outside.ts";
 import { listenerProblem } from "../../../src/swarm/https/status.ts";
 import { selfSigned } from "../../support/https/own-certificate.ts";
@@ -175,4 +176,13 @@ test("a published port hides only the sockets at its addresses", () => {
   ] as const;
   for (const [published, bound, wanted] of cases)
     assert.equal(coversAddress(published, bound), wanted, `${published} ${bound}`);
+});
+
+test("an email address at a domain for examples is refused, unless it is the stored one", () => {
+  for (const email of ["ops@example.com", "ops@mail.Example.ORG", "ops@example.net", "ops@shop.example"])
+    assert.throws(() => mergedOptions(undefined, { email }), /reserved for examples/, email);
+  for (const email of ["ops@myexample.com", "example.com@shop.test", "ops@example.com.au"])
+    assert.equal(mergedOptions(undefined, { email }).email, email);
+  const stored = { ...mergedOptions(undefined, { email: "ops@shop.test" }), email: "ops@example.com" };
+  assert.deepEqual(mergedOptions(stored, {}), stored);
 });

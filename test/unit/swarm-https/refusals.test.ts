@@ -25,7 +25,7 @@ test("enable needs free ports, and changes nothing otherwise", async (t) => {
   const world = await httpsWorld(t);
   const { control, outside } = world;
   await world.describe("n2", []);
-  const options = { email: "ops@example.com" };
+  const options = { email: "ops@shop.test" };
   await assert.rejects(planHttps({ ...world.manager, accepts: async () => true }, options), /a program has it on n2/);
   assert.match(
     (await planHttps(world.manager, options)).warnings.join(),
@@ -60,13 +60,13 @@ test("repeating enable keeps omitted options and the account, and replaces no pr
       .map(({ id }) => id)
       .sort();
   const before = [proxies(), world.files("haproxy.cfg")];
-  await world.enable({ email: "new@example.com" });
+  await world.enable({ email: "new@shop.test" });
   assert.deepEqual([proxies(), world.files("haproxy.cfg")], before);
   assert.equal(world.files("trusted.list")[0], "192.0.2.0/24\n");
   await world.enable({ trustedProxies: [], image: "", constraints: ["node.hostname==n1"] });
   assert.deepEqual(world.files("trusted.list"), [""]);
   const bad = {
-    email: ["", "a/../b@example.com", "-x@example.com", "a@b"],
+    email: ["", "a/../b@shop.test", "-x@shop.test", "a@b", "YOUR-EMAIL"],
     directory: ["http://ca.example/dir", "ca"],
     directoryCa: ["text"],
     image: ["UPPER case"],

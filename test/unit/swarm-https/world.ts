@@ -141,7 +141,7 @@ export async function httpsWorld(t: TestContext) {
     async enable(options: GivenOptions = {}) {
       const enabling = enableHttps(
         manager,
-        { email: "ops@example.com", directory: "https://ca.example/dir", ...options },
+        { email: "ops@shop.test", directory: "https://ca.example/dir", ...options },
         "",
       );
       enabling.catch(() => {});

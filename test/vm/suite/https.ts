@@ -33,7 +33,7 @@ test("requests from the proxy to a service on another node are encrypted", async
     "enable",
     "--yes",
     "--email",
-    "ops@example.com",
+    "ops@shop.test",
     ...pebble.flags,
   );
   assert.match(enabled, /is encrypted with WireGuard/);
