@@ -35,3 +35,8 @@ test("stored HTTPS records keep the account, the certificates and the retry time
     [false, true],
   );
 });
+
+test("a stored domain keeps the owners of its paths, and the end of a rate limit", () => {
+  const { pathOwners, attempts } = domainRecords(swarmOf("https-3")).get("a.example.com") ?? {};
+  assert.deepEqual([pathOwners, attempts?.limitedUntil], [{ "/api": "k2v8wq0c1n5t7x9z3b6d4f8hj" }, 1_700_432_000_000]);
+});

@@ -35,6 +35,8 @@ const storedCertificate = z.looseObject({
 const domainRecord = z.looseObject({
   /** The ID of the service that keeps the domain while another one claims it too. */
   owner: z.string().optional(),
+  /** The same for each path of the domain, such as `/api`. The stack of `owner` has all of them. */
+  pathOwners: z.record(z.string(), z.string()).optional(),
   certificate: storedCertificate.extend({ directory: z.string() }).optional(),
   /** A copy of the user's certificate that is being served. It stays in service until a valid one replaces it. */
   ownCertificate: storedCertificate.optional(),
@@ -48,6 +50,8 @@ const domainRecord = z.looseObject({
       nextAt: z.number(),
       /** Nor before this one, unless the domain is seen to lead to the proxies. */
       nextBlindAt: z.number(),
+      /** The CA has asked for no request before this time. Unlike the others, `enable` does not end this delay. */
+      limitedUntil: z.number().optional(),
       error: z.string(),
     })
     .optional(),
