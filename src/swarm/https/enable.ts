@@ -19,6 +19,7 @@ import type { ControlApi } from "../types.ts";
 import type { HttpsManager } from "./context.ts";
 import { chooseEncryption } from "./encryption.ts";
 import { type GivenOptions, mergedOptions } from "./options.ts";
+import { attemptsAt, isRateLimited } from "./orders.ts";
 import { DEFAULT_PROXY_IMAGE, proxyNetworkSpec, proxyPublishedPorts, proxyServiceSpec } from "./proxy-spec.ts";
 import {
   domainRecordName,
@@ -130,17 +131,24 @@ async function changeSettings(control: ControlApi, change: (stored?: HttpsSettin
   await control.putInternalSecret(SETTINGS_RECORD, encodeRecord(change(stored)), version);
 }
 
-/** Ends the delay after failed orders, for a user who has removed their cause. Returns warnings. */
-async function retryFailedOrders(control: ControlApi): Promise<string[]> {
+/** Ends the delays after failed orders, for a user who has removed their cause. Returns warnings. */
+async function retryFailedOrders({ control, clock }: HttpsManager, directory: string): Promise<string[]> {
   const warnings: string[] = [];
   for (const { domain } of domainClaims(control).filter(({ record }) => record.attempts?.error)) {
     // The leader may store a certificate meanwhile, so the write depends on the version that was read.
     const name = domainRecordName(domain);
     const version = control.internalSecrets(name).find((secret) => secret.name === name)?.version;
     const record = domainRecords(control).get(domain);
-    if (!record?.attempts?.error) continue;
+    const attempts = attemptsAt(record ?? {}, directory);
+    if (!attempts.error) continue;
+    if (isRateLimited(attempts, clock.now())) {
+      const end = new Date(attempts.limitedUntil ?? 0).toISOString().slice(0, 16);
+      warnings.push(`the order for ${domain} is not repeated before the CA's rate limit ends at ${end}Z`);
+      continue;
+    }
+    const ended = { ...record, attempts: { ...attempts, nextAt: 0, nextBlindAt: 0 } };
     await control
-      .putInternalSecret(name, encodeRecord({ ...record, attempts: { ...record.attempts, nextAt: 0 } }), version)
+      .putInternalSecret(name, encodeRecord(ended), version)
       .catch((error) => warnings.push(`the order for ${domain} is not repeated now: ${messageOf(error)}`));
   }
   return warnings;
@@ -174,7 +182,7 @@ export async function enableHttps(manager: HttpsManager, given: GivenOptions, di
     accountKey: stored?.accountKey ?? newAccountKey(),
     serviceId,
   }));
-  warnings.push(...(await retryFailedOrders(control)));
+  warnings.push(...(await retryFailedOrders(manager, options.directory)));
   const encryption = requiredEncryptionOf(network.spec) ?? "none";
   return { serviceId, encryption, reason: encryption === "none" ? reason : "", warnings };
 }

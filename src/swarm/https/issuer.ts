@@ -7,8 +7,10 @@ import { ReconcileLoop } from "../manager/loop.ts";
 import { stateOf } from "../manager/tasks.ts";
 import { accountThumbprint, parseCertificate } from "./certificate.ts";
 import type { HttpsLeader } from "./context.ts";
+import { CaRateLimit } from "./lego.ts";
 import {
   afterFailure,
+  afterRateLimit,
   afterSuccess,
   attemptsAt,
   beforeAttempt,
@@ -127,14 +129,16 @@ export class CertificateIssuer {
     const { clock, control, log } = this.#leader;
     const { directory } = settings;
     const before = await this.#change(domain, (stored) => beforeAttempt(stored, directory, isBlind, clock.now()));
-    const outcome = await this.#obtain(domain, settings, before, isBlind).catch((error) => messageOf(error));
-    if (typeof outcome === "string") {
-      const error = outcome.slice(0, MAX_ERROR_LENGTH);
+    const outcome = await this.#obtain(domain, settings, before, isBlind).catch((cause: unknown) => ({ cause }));
+    if ("cause" in outcome) {
+      const { cause } = outcome;
+      const error = messageOf(cause).slice(0, MAX_ERROR_LENGTH);
       // A failure says nothing about settings that `enable` has stored meanwhile.
       const isCurrent = isDeepStrictEqual(settings, enabledSettings(control));
-      await this.#change(domain, (stored) =>
-        isCurrent ? afterFailure(stored, directory, isBlind, error, clock.now()) : before,
-      );
+      await this.#change(domain, (stored) => {
+        if (cause instanceof CaRateLimit) return afterRateLimit(stored, directory, error, cause.retryInMs, clock.now());
+        return isCurrent ? afterFailure(stored, directory, isBlind, error, clock.now()) : before;
+      });
       log.warn("failed to get a certificate; will retry", { domain, error });
       return;
     }
@@ -152,7 +156,7 @@ export class CertificateIssuer {
     // A CA may refuse an order that names the certificate which it replaces, and accept a plain one.
     const usesAri = attemptsAt(record, directory).error === "";
     const text = await ask(usesAri).catch((error) => {
-      if (!current || !usesAri || isBlind || signal.aborted) throw error;
+      if (!current || !usesAri || isBlind || signal.aborted || error instanceof CaRateLimit) throw error;
       return ask(false);
     });
     const parsed = parseCertificate(text);

@@ -14,6 +14,7 @@ import {
 import { dirname, join } from "node:path";
 import { locateProgram } from "../../base/process/programs.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
+import { parseDuration } from "../../base/time/duration.ts";
 import type { HttpsSettings } from "./records.ts";
 
 const MEMORY_DIRECTORY = "/dev/shm";
@@ -21,6 +22,18 @@ const MEMORY_DIRECTORY = "/dev/shm";
 const LEGO_UID = 65_533;
 const TIMEOUT_MS = 180_000;
 const MAX_OUTPUT = 16_384;
+/** lego sleeps for as long as the CA asks. It may do so only briefly, because the other domains wait meanwhile. */
+const MAX_SLEEP_MS = 10_000;
+
+/** The CA has refused a request for now. */
+export class CaRateLimit extends Error {
+  readonly retryInMs: number;
+
+  constructor(reason: string, retryInMs: number) {
+    super(reason);
+    this.retryInMs = retryInMs;
+  }
+}
 
 export interface LegoRequest {
   readonly settings: Pick<HttpsSettings, "email" | "directory" | "directoryCa" | "accountKey">;
@@ -67,6 +80,18 @@ export const legoError = (output: string): string =>
     .replace(/^.*(?=acme: error: )/, "")
     .trim();
 
+/** Finds lego's announcement of a long sleep. The CA's reason, if it gave one, is the entry before it. */
+function rateLimitIn(output: string): CaRateLimit | undefined {
+  for (const found of output.matchAll(/^.*\[DEBUG\] .*\(status: (429|503)\): retrying in (\S+) \(/gm)) {
+    const [, status, duration = ""] = found;
+    const retryInMs = parseDuration(duration) ?? 0;
+    if (retryInMs <= MAX_SLEEP_MS) continue;
+    const reason = legoError(output.slice(0, found.index));
+    return new CaRateLimit(reason.startsWith("acme: ") ? reason : `the CA responded with status ${status}`, retryInMs);
+  }
+  return undefined;
+}
+
 /** `nodeId` keeps apart the daemons that share a machine. */
 export async function runLego(nodeId: string, request: LegoRequest): Promise<string> {
   const program = locateProgram("lego");
@@ -89,7 +114,11 @@ export async function runLego(nodeId: string, request: LegoRequest): Promise<str
     uid: LEGO_UID,
     gid: LEGO_UID,
     cwd: dir,
-    env: request.settings.directoryCa ? { LEGO_CA_CERTIFICATES: join(dir, "directory-ca.pem") } : {},
+    env: {
+      // Only this log has the delay that the CA asks for.
+      LEGO_DEBUG_ACME_HTTP_CLIENT: "true",
+      ...(request.settings.directoryCa && { LEGO_CA_CERTIFICATES: join(dir, "directory-ca.pem") }),
+    },
     stdio: ["ignore", "ignore", "pipe", held.adopt(openSync(program, "r"), closeSync)],
     signal: request.signal,
     timeout: TIMEOUT_MS,
@@ -98,8 +127,11 @@ export async function runLego(nodeId: string, request: LegoRequest): Promise<str
   let output = "";
   child.stderr?.setEncoding("utf8").on("data", (text) => {
     output = (output + text).slice(-MAX_OUTPUT);
+    if (rateLimitIn(output)) child.kill("SIGKILL");
   });
   const [status] = await once(child, "close");
+  const limit = status !== 0 && rateLimitIn(output);
+  if (limit) throw limit;
   if (status === null) throw new Error(`lego did not finish within ${TIMEOUT_MS / 60_000} minutes`);
   if (status !== 0) throw new Error(legoError(output) || `lego exited with status ${status}`);
   const read = (extension: string) => readFileSync(join(dir, "certificates", `${request.domain}.${extension}`), "utf8");

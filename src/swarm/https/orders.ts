@@ -9,6 +9,8 @@ const MINUTE_MS = 60_000;
 const DAY_MS = 24 * 60 * MINUTE_MS;
 const CHECK_MS = 6 * 60 * MINUTE_MS;
 const FIRST_RETRY_MS = 15 * MINUTE_MS;
+/** The period of Let's Encrypt's longest limit. */
+const MAX_LIMIT_MS = 7 * DAY_MS;
 
 type Attempts = NonNullable<DomainRecord["attempts"]>;
 
@@ -19,9 +21,15 @@ export const attemptsAt = ({ attempts }: DomainRecord, directory: string): Attem
 /** No delay exceeds a day, so a time much further ahead was written under a wrong clock. */
 const hasCome = (at: number, now: number): boolean => at <= now || at > now + 2 * DAY_MS;
 
+/** Whether the CA has asked for a delay that has not ended. */
+export const isRateLimited = ({ limitedUntil = 0 }: Partial<Attempts> = {}, now: number): boolean =>
+  now < limitedUntil && limitedUntil <= now + MAX_LIMIT_MS + DAY_MS;
+
 /** Whether the domain is to be tested now. */
-export const isDue = (record: DomainRecord, directory: string, now: number): boolean =>
-  hasCome(attemptsAt(record, directory).nextAt, now);
+export function isDue(record: DomainRecord, directory: string, now: number): boolean {
+  const attempts = attemptsAt(record, directory);
+  return hasCome(attempts.nextAt, now) && !isRateLimited(attempts, now);
+}
 
 /** Whether to try although the test failed. Behind NAT, a node may not reach its own public address while the CA can. */
 export const mayTryBlind = (record: DomainRecord, directory: string, now: number): boolean =>
@@ -59,6 +67,17 @@ export function afterFailure(record: DomainRecord, directory: string, isBlind: b
   return { ...record, attempts: { ...before, nextAt, error } };
 }
 
+/**
+ * The CA has validated nothing, so its time replaces both delays. One below a minute is lego's own backoff, after a
+ * response without a number of seconds.
+ */
+export function afterRateLimit(record: DomainRecord, directory: string, error: string, retryInMs: number, now: number) {
+  const before = attemptsAt(record, directory);
+  const limitedUntil = now + Math.min(retryInMs, MAX_LIMIT_MS);
+  const at = retryInMs < MINUTE_MS ? now + retryDelay(Math.max(before.failures, 1)) : limitedUntil;
+  return { ...record, attempts: { ...before, nextAt: at, nextBlindAt: at, limitedUntil, error } };
+}
+
 /** `certificate` is the new certificate, or the stored one if its renewal was not due. */
 export function afterSuccess(record: DomainRecord, certificate: NonNullable<DomainRecord["certificate"]>, now: number) {
   const before = attemptsAt(record, certificate.directory);
@@ -70,4 +89,7 @@ export function afterSuccess(record: DomainRecord, certificate: NonNullable<Doma
 
 /** Whether the record of a domain that no service has any more can go. A domain that returns keeps its limits. */
 export const isObsolete = ({ certificate, attempts }: DomainRecord, now: number): boolean =>
-  (certificate?.notAfter ?? 0) < now && hasCome(attempts?.nextAt ?? 0, now) && hasCome(attempts?.nextBlindAt ?? 0, now);
+  (certificate?.notAfter ?? 0) < now &&
+  !isRateLimited(attempts, now) &&
+  hasCome(attempts?.nextAt ?? 0, now) &&
+  hasCome(attempts?.nextBlindAt ?? 0, now);

@@ -1,13 +1,13 @@
 /** A manager's own requests to the outside: the test of a domain, and the CA's terms of service. */
 import { randomBytes } from "node:crypto";
-import { Resolver } from "node:dns/promises";
 import { get as httpGet, type IncomingMessage } from "node:http";
 import { get as httpsGet } from "node:https";
 import * as z from "zod";
-import { errnoOf, messageOf } from "../../base/errors.ts";
+import { messageOf } from "../../base/errors.ts";
 import { shown } from "../../base/text.ts";
 import { CHALLENGE_PATH } from "./haproxy.ts";
 import type { HttpsOptions } from "./types.ts";
+import { publishedAddresses } from "./zone-lookup.ts";
 
 const TIMEOUT_MS = 5_000;
 const MAX_ADDRESSES = 16;
@@ -51,13 +51,8 @@ export function dnsProblemOf(domain: string, answers: ReadonlyMap<string, Challe
 
 /** Fetches a test token through the domain, as the CA will. It asks DNS only, because the CA has no /etc/hosts of ours. */
 export async function testDomain(domain: string, thumbprint: string): Promise<string | undefined> {
-  const resolver = new Resolver({ timeout: 2_000, tries: 2 });
-  const lookups = await Promise.allSettled([resolver.resolve4(domain), resolver.resolve6(domain)]);
-  const addresses = lookups.flatMap((lookup) => (lookup.status === "fulfilled" ? lookup.value : [])).sort();
-  const failure = lookups
-    .map((lookup) => (lookup.status === "rejected" ? errnoOf(lookup.reason) : undefined))
-    .find((code) => code !== undefined && !["ENOTFOUND", "ENODATA"].includes(code));
-  if (addresses.length === 0 && failure) return `the lookup of ${domain} failed (${failure})`;
+  const addresses = await publishedAddresses(domain);
+  if (typeof addresses === "string") return `the lookup of ${domain} failed (${addresses})`;
   const answers = addresses
     .slice(0, MAX_ADDRESSES)
     .map(async (address) => [address, await fetchChallenge(address, domain, thumbprint)] as const);

@@ -113,6 +113,53 @@ test("repeating enable retries a failed order at once, and orders nothing else",
   assert.deepEqual([world.outside.orders.length, world.stateOf(A)?.state], [2, "valid"]);
 });
 
+test("repeating enable also retries a domain whose test still fails", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  world.outside.wrongDns.add(A);
+  world.outside.cachedAsMissing.add(A);
+  await world.site("shop", A);
+  await world.run(MINUTE_MS);
+  world.outside.wrongDns.clear();
+  await world.enable();
+  assert.deepEqual([world.outside.orders.length, world.stateOf(A)?.state], [2, "valid"]);
+});
+
+test("a rate limit keeps its reason and its end, whatever happens meanwhile, and delays no other domain", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  const end = world.clock.now() + 5 * DAY_MS;
+  world.outside.limits.set(A, end);
+  const { id } = await world.site("shop", A);
+  await world.site("blog", "b.example.com");
+  await world.run(15_000);
+  const { reason, retryAt } = world.stateOf(A) ?? {};
+  assert.deepEqual([reason, retryAt, world.stateOf("b.example.com")?.state], ["too many certificates", end, "valid"]);
+  assert.match(
+    (await world.enable()).warnings.join(),
+    /a\.example\.com is not repeated before the CA's rate limit ends/,
+  );
+  await world.control.removeService(id);
+  await world.run(MINUTE_MS);
+  await world.site("shop", A);
+  world.changeLeader();
+  await world.pass(4 * DAY_MS, DAY_MS);
+  assert.equal(world.outside.orders.length, 2);
+  await world.pass(DAY_MS, DAY_MS);
+  assert.deepEqual([world.outside.orders.length, world.stateOf(A)?.state], [3, "valid"]);
+});
+
+test("a rate limit without a usable time is retried after 15 minutes", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  world.outside.limits.set(A, world.clock.now() + 16_000);
+  await world.site("shop", A);
+  await world.run(14 * MINUTE_MS);
+  assert.equal(world.outside.orders.length, 1);
+  await world.run(2 * MINUTE_MS);
+  assert.equal(world.stateOf(A)?.state, "valid");
+});
+
 test("an order that fails with settings that have been corrected meanwhile is repeated at once", async (t) => {
   const world = await httpsWorld(t);
   await world.enable();

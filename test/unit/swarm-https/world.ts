@@ -13,6 +13,7 @@ import type { CertificateAuthority, HttpsManager } from "../../../src/swarm/http
 import { enableHttps } from "../../../src/swarm/https/enable.ts";
 import type { ProxyConfiguration } from "../../../src/swarm/https/haproxy.ts";
 import { startHttps } from "../../../src/swarm/https/leader.ts";
+import { CaRateLimit } from "../../../src/swarm/https/lego.ts";
 import type { GivenOptions } from "../../../src/swarm/https/options.ts";
 import { httpsStatus } from "../../../src/swarm/https/status.ts";
 import { knownFeatures } from "../../../src/swarm/specs/feature-table.ts";
@@ -44,6 +45,10 @@ export async function httpsWorld(t: TestContext) {
     /** The leader cannot reach any domain, although the CA can. */
     isBehindNat: false,
     caError: "",
+    /** The CA's rate limits: the time at which each domain's ends. */
+    limits: new Map<string, number>(),
+    /** The leader's resolver remembers that these domains were missing. */
+    cachedAsMissing: new Set<string>(),
     orderMs: ORDER_MS,
     refusesAri: false,
     orders: [] as { domain: string; at: number }[],
@@ -58,11 +63,16 @@ export async function httpsWorld(t: TestContext) {
     dropped: new Set<string>(),
   };
   const authority: CertificateAuthority = {
-    testDomain: async (domain) => (outside.isBehindNat || outside.wrongDns.has(domain) ? "no address" : undefined),
+    testDomain: async (domain) =>
+      outside.isBehindNat || outside.wrongDns.has(domain) || outside.cachedAsMissing.has(domain)
+        ? "no address"
+        : undefined,
     async obtain({ domain, current, usesAri, signal }) {
       const parsed = current && parseCertificate(current);
       if (current && typeof parsed === "object" && parsed.facts.notAfter - clock.now() > 30 * DAY_MS) return current;
       outside.orders.push({ domain, at: clock.now() });
+      const limitedMs = (outside.limits.get(domain) ?? 0) - clock.now();
+      if (limitedMs > 0) throw new CaRateLimit("too many certificates", limitedMs);
       await sleep(clock, outside.orderMs, signal);
       if (outside.wrongDns.has(domain)) throw new Error("urn:ietf:params:acme:error:dns");
       if (outside.caError) throw new Error(outside.caError);
