@@ -1,4 +1,4 @@
-/** `skein hosts` on systemd machines: refusals, firewalls, interruptions, and the upgrade of a 0.5 swarm. The tests build on each other. */
+/** `skein hosts` on systemd machines: refusals, firewalls, interruptions, and the upgrade of a 0.6 swarm. The tests build on each other. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
@@ -11,14 +11,14 @@ import { builtPackage, packageOf, repacked, version } from "../support/package.t
 import { Workstation } from "../support/rented/servers.ts";
 import { eventually } from "../support/wait.ts";
 
-const RELEASE_0_5 = "2274cd1c";
+const RELEASE_0_6 = "f2eb8beb";
 const ADD = "skein hosts add --package /srv/old admin@one root@two admin@three";
 const UPGRADE = "skein hosts upgrade --yes --package /srv/new";
 
-const oldPackage = join(earlierCheckout(RELEASE_0_5), "packages/skein_0.5.0_amd64.deb");
+const oldPackage = join(earlierCheckout(RELEASE_0_6), "packages/skein_0.6.0_amd64.deb");
 if (!existsSync(oldPackage))
   execFileSync("bin/node", ["packaging/build.ts", "--format", "deb", "--arch", "amd64"], {
-    cwd: earlierCheckout(RELEASE_0_5),
+    cwd: earlierCheckout(RELEASE_0_6),
   });
 const site = await openSite("10.63.42.0/24");
 after(() => site[Symbol.asyncDispose]());
@@ -108,7 +108,7 @@ test("a damaged upload is not installed", async () => {
   await first.run("rm /usr/local/sbin/cat");
   await assertBlank();
   await first.run("mkdir /var/tmp/skein-package.left");
-  await refused(`head -c 9999 /srv/old/* >skein_0.5.0_amd64.deb && ${ADD} --yes --package .`, /the package is damaged/);
+  await refused(`head -c 9999 /srv/old/* >skein_0.6.0_amd64.deb && ${ADD} --yes --package .`, /the package is damaged/);
   assert.doesNotMatch(await first.run("ls /var/tmp"), /skein-package/);
 });
 
@@ -176,7 +176,7 @@ test("an upgrade does not begin without a manager, and stops at a host that fail
   assert.deepEqual(await onAll("docker info -f '{{.Swarm.LocalNodeState}}'"), ["active", "active", "active"]);
 });
 
-test("a 0.5 swarm with autolock is upgraded while its containers run, also from another client", async () => {
+test("a 0.6 swarm with autolock is upgraded while its containers run, also from another client", async () => {
   await eventually(
     "all nodes are back",
     async () => !/Unreachable|Down|Unknown/.test(await first.run("docker node ls")),
@@ -191,8 +191,8 @@ test("a 0.5 swarm with autolock is upgraded while its containers run, also from 
   assert.match(output, /two .*it has this package.*Upgraded 2 hosts/s);
   assert.doesNotMatch(output + (await onAll("journalctl")), /SWMKEY/);
   assert.deepEqual(await kept(), before);
-  // 0.5 has no such route.
-  assert.deepEqual(await onAll("skein alerts ls"), ["no receivers", "no receivers", "no receivers"]);
+  // 0.6 announces no schema version.
+  for (const node of await onAll("docker node inspect self")) assert.match(node, /"Type": "Schema"/);
   const [, keeper, file] = /^(\w+): saved the swarm's state in (\S+)/m.exec(output) ?? [];
   const check = `tar -tf ${file} swarm/etcd/data/member/snap/db >/dev/null && stat -c '%U %a' ${file}`;
   assert.equal(await servers.find(({ name }) => name === keeper)?.run(check), "root 600");

@@ -4,13 +4,14 @@ import { after, before, test } from "node:test";
 import { bundledDir } from "../../src/base/process/programs.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { LabProject } from "../support/compose-project.ts";
-import { earlierCheckout } from "../support/earlier-version.ts";
+import { earlierCheckout, earlierDaemon } from "../support/earlier-version.ts";
 import { TestLab } from "../support/lab.ts";
 import { startRegistry } from "../support/registry.ts";
 import { switchDaemon } from "../support/switch-daemon.ts";
 import { eventually } from "../support/wait.ts";
 
 const earlier = earlierCheckout("2274cd1c");
+const released = earlierDaemon("f2eb8beb");
 const hosts = ["manager", "worker-1"];
 const cleanup = new AsyncDisposableStack();
 let lab: TestLab;
@@ -62,15 +63,23 @@ before(async () => {
 });
 after(() => cleanup.disposeAsync());
 
-test("the new command changes nothing on the earlier daemons", assertUnchanged);
-
-test("the upgrade of the daemons and the next deploy restart nothing", async () => {
+/** A running swarm cannot skip 0.6. */
+async function upgradeTo(program?: string): Promise<void> {
   for (const name of hosts) {
-    await switchDaemon(lab, name);
+    await switchDaemon(lab, name, program);
     await eventually("both nodes are ready", async () => {
       return (await lab.try("manager", "node", "ls", "--format", "{{.Status}}")).stdout.trim() === "Ready\nReady";
     });
   }
+}
+
+test("the new command changes nothing on the daemons of 0.6", async () => {
+  await upgradeTo(released);
+  await assertUnchanged();
+});
+
+test("the upgrade of the daemons and the next deploy restart nothing", async () => {
+  await upgradeTo();
   await assertUnchanged();
 });
 

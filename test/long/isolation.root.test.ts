@@ -3,10 +3,10 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
+import { startDetached } from "../../src/base/process/process.ts";
 import { bundledDir } from "../../src/base/process/programs.ts";
 import { daemonCommand, inside, respondsToPing } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
-import { startDetached } from "../../src/base/process/process.ts";
 import { earlierDaemon } from "../support/earlier-version.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { powerOff, powerOn } from "../support/machines.ts";
@@ -50,8 +50,9 @@ test("the probes find the leaks of 0.4.0, and an upgrade closes them without res
     const pid = readFileSync(pidFile(node), "utf8").trim();
     await site.lab.in(node, "kill", pid);
     await eventually("it exits", async () => (await site.lab.in(node, "test", "-e", `/proc/${pid}`)).code !== 0);
-    await ensureDaemon(site.lab, node);
   }
+  // The two versions cannot be in one swarm, so none starts before all have stopped.
+  for (const node of siteNodes) await ensureDaemon(site.lab, node);
   await assertReachTable(site);
   assert.equal(await processes(), running);
 });

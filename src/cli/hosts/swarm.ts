@@ -27,7 +27,7 @@ const versionShape = struct({ Components: list(struct({ Name: str, Version: str 
 const nodeShape = struct({
   ID: str,
   Spec: struct({ Role: str }),
-  Description: struct({ Hostname: str }),
+  Description: struct({ Hostname: str, Engine: struct({ EngineVersion: str }) }),
   Status: struct({ State: str, Addr: str }),
   ManagerStatus: struct({ Leader: bool, Reachability: str, Addr: str }),
 });
@@ -65,6 +65,7 @@ export async function listNodes(manager: EngineAddress) {
   return list(nodeShape)(await call(manager, { path: "/nodes" }), "").map(({ ManagerStatus, Status, ...node }) => ({
     id: node.ID,
     name: node.Description.Hostname,
+    version: node.Description.Engine.EngineVersion,
     address: splitHostPort(ManagerStatus.Addr)?.host || Status.Addr,
     managerAddress: ManagerStatus.Addr,
     isManager: node.Spec.Role === "manager",

@@ -6,6 +6,7 @@ import { str, struct } from "../../base/go-json.ts";
 import { compareVersions } from "../../base/process/programs.ts";
 import { singleQuoted } from "../../base/quoting.ts";
 import { count } from "../../base/text.ts";
+import { outdatedNodeRefusal } from "../../swarm/specs/oldest-version.ts";
 import { confirmChange } from "../confirm.ts";
 import { engineOf } from "../engine-selection.ts";
 import { print } from "../follow.ts";
@@ -91,6 +92,15 @@ async function upgradeInTurn(
   }
 }
 
+/** The first upgraded manager would refuse these nodes. A node that is alone can skip releases. */
+export function outdatedNodeProblems(nodes: readonly Pick<ListedNode, "name" | "version">[]): string[] {
+  if (nodes.length < 2) return [];
+  return nodes.flatMap(({ name, version }) => {
+    const refusal = outdatedNodeRefusal(version);
+    return refusal ? `${name} ${refusal}; first upgrade the swarm to 0.6, with the skein command of that release` : [];
+  });
+}
+
 export async function upgradeHosts(logins: readonly string[], flags: HostsFlags): Promise<void> {
   using sessions = new HostSessions();
   const listed = await surveyHosts(sessions, logins.map(parseLogin));
@@ -100,6 +110,7 @@ export async function upgradeHosts(logins: readonly string[], flags: HostsFlags)
   const known = { [swarm.managerId]: managerLogin(swarm), ...readLogins()[swarm.id] };
   const hostIn = (all: readonly SurveyedHost[], { id }: ListedNode) => all.find(({ engine }) => engine?.nodeId === id);
   const nodes = inUpgradeOrder(swarm.nodes);
+  refuseProblems(outdatedNodeProblems(nodes));
   const chosen = nodes.filter((node) => (listed.length > 0 ? hostIn(listed, node) : known[node.id]));
   refuseProblems(
     nodes
@@ -132,8 +143,7 @@ export async function upgradeHosts(logins: readonly string[], flags: HostsFlags)
     upgrades
       .filter(({ host, file }) => compareVersions(file.version, host.engine?.version ?? "") < 0)
       .map(
-        ({ host, file }) =>
-          `${host.name} runs ${host.engine?.version}; downgrade to ${file.version} by hand (docs/upgrade.md)`,
+        ({ host, file }) => `${host.name} runs ${host.engine?.version}, and cannot be downgraded to ${file.version}`,
       ),
   );
   const rows = nodes.map((node) => {

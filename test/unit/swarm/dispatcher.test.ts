@@ -3,7 +3,11 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { AssignmentChange_AssignmentAction, type AssignmentsMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import {
+  AssignmentChange_AssignmentAction,
+  type AssignmentsMessage,
+  SessionRequestSchema,
+} from "#proto/docker/swarmkit/dispatcher_pb.js";
 import {
   LogSubscriptionOptionsSchema,
   type PublishLogsMessage,
@@ -14,15 +18,15 @@ import { ClusterSchema, NodeSchema, SecretSchema, TaskSchema } from "#proto/dock
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { GrpcError, grpcCodeOf, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
+import { probeTcp } from "../../../src/base/net/tcp-probe.ts";
 import { AssignmentSet } from "../../../src/swarm/manager/dispatcher/assignments.ts";
-import { SentLbAttachments } from "../../../src/swarm/manager/dispatcher/lb-attachments.ts";
 import { Dispatcher } from "../../../src/swarm/manager/dispatcher/dispatcher.ts";
 import { Heartbeats } from "../../../src/swarm/manager/dispatcher/heartbeats.ts";
-import { probeTcp } from "../../../src/base/net/tcp-probe.ts";
+import { SentLbAttachments } from "../../../src/swarm/manager/dispatcher/lb-attachments.ts";
 import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys/network-keys.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
-import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
+import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const openStore = () => ObjectStore.open(new MemoryBackend(), new VirtualClock(), nullLogger);
@@ -375,6 +379,36 @@ test("a node is not marked down while its session waits for a slow store, but ti
   assert.equal(store.revision, revision, "a session that says nothing new is not written");
   await clock.advanceAsync(16_000);
   assert.equal(state(), NodeStatus_State.DOWN);
+  dispatcher.close();
+});
+
+test("a node before 0.6 is refused and says why, until it is upgraded; Docker is not", async () => {
+  const clock = new VirtualClock();
+  const store = await ObjectStore.open(new MemoryBackend(), clock, nullLogger);
+  await store.update((tx) => {
+    tx.create("cluster", create(ClusterSchema, { id: "c" }));
+    tx.create("node", create(NodeSchema, { id: "n", status: { state: NodeStatus_State.READY } }));
+  });
+  const names = { clusterId: "c", managerId: "m", managerHost: "", authority: { require: () => ({ cn: "n" }) } };
+  const dispatcher = new Dispatcher({ ...names, store, clock, log: nullLogger } as never);
+  const context = { peer: "10.0.0.2:1", signal: new AbortController().signal };
+  const connect = (engineVersion: string) => {
+    const request = create(SessionRequestSchema, { description: { engine: { engineVersion } } });
+    return dispatcher
+      .handlers()
+      .session(request, context as never)
+      [Symbol.asyncIterator]()
+      .next();
+  };
+  const statusOf = () => store.view.get("node", "n")?.status;
+  await assert.rejects(connect("0.5.0"), /runs Skein 0\.5\.0.*0\.6 or later; upgrade it/);
+  await clock.advanceAsync(60_000);
+  assert.equal(statusOf()?.state, NodeStatus_State.DOWN);
+  assert.match(statusOf()?.message ?? "", /runs Skein 0\.5\.0/);
+  for (const version of ["0.6.0", "0.10.0", "20.10.24"]) {
+    await Promise.all([connect(version), clock.advanceAsync(5_000)]);
+    assert.deepEqual([statusOf()?.state, statusOf()?.message], [NodeStatus_State.READY, ""]);
+  }
   dispatcher.close();
 });
 

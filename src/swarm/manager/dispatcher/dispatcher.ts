@@ -36,6 +36,7 @@ import { type AgentSession, Heartbeats, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
 import { ReportTimes } from "./report-times.ts";
 import { awaitingSession, isKnown, StatusWriter } from "./status.ts";
+import { outdatedNodeRefusal } from "../../specs/oldest-version.ts";
 import { nodesWithPinsOf, pinnedResources } from "../data/pins/pinned-resources.ts";
 import { validDescription, validTaskStatus } from "../reports/validate.ts";
 import { nodeWriteBytes, taskWriteBytes, WriteBudget } from "../reports/write-budget.ts";
@@ -257,6 +258,7 @@ export class Dispatcher {
     if (!node) throw new GrpcError(status.UNKNOWN, "node not found");
     const description = reported && validDescription(reported);
     this.#budget.spend(nodeId, nodeWriteBytes({ ...node, description }));
+    this.#refuseOutdated(nodeId, description, context.peer);
     const stream = AbortSignal.any([context.signal, this.#closing.signal]);
     const session = await this.#claims.admit(nodeId, claimantOf(context.peer, instance), stream, (resumes) => {
       return (resumes && this.#liveness.find(nodeId, sessionId)) || this.#liveness.register(nodeId);
@@ -287,6 +289,19 @@ export class Dispatcher {
     if (context.signal.aborted) return;
     if (last) yield last;
     throw signal.reason;
+  }
+
+  /** The node logs the error, and its status shows it on the managers. */
+  #refuseOutdated(nodeId: string, description: Node["description"], peer: string): void {
+    const refusal = outdatedNodeRefusal(description?.engine?.engineVersion ?? "");
+    if (!refusal) return;
+    const message = `the managers refuse this node: it ${refusal}; upgrade it`;
+    const error = new GrpcError(status.FAILED_PRECONDITION, message);
+    if (!this.#claims.isHeldElsewhere(nodeId, peer)) {
+      this.#liveness.forget(nodeId, error);
+      this.#lost(nodeId, message);
+    }
+    throw error;
   }
 
   #message(session: AgentSession): SessionMessage | undefined {
