@@ -59,12 +59,3 @@ withdraw_docker_units() {
     say "systemctl unmask docker.service docker.socket && systemctl enable --now docker"
   fi
 }
-
-# Runs when another version has been unpacked. One whose unit conflicts with docker.service cannot start while Skein provides that.
-allow_downgrade() {
-  grep -qs '^Conflicts=docker\.service' $packaged_unit || return 0
-  drop_restored_unit
-  has_docker_units || return 0
-  docker_units remove
-  say "the version being installed does not provide docker.service, so units that require it can no longer be started"
-}

@@ -10,22 +10,26 @@ import { shownEndpoint } from "../api/http/endpoint.ts";
 import { assertFree } from "../api/http/listen.ts";
 import { DOCKER_RELEASE, MAX_API, MIN_API } from "../api/http/version.ts";
 import { createApi } from "../api/index.ts";
-import { sleep, systemClock } from "../base/time/clock.ts";
 import { messageOf, SkeinError, unavailable } from "../base/errors.ts";
-import { makeDirectory } from "../base/storage/file.ts";
 import { createLogger, type Logger } from "../base/log.ts";
+import { makeDirectory } from "../base/storage/file.ts";
+import { sleep, systemClock } from "../base/time/clock.ts";
 import { waitFor } from "../base/time/slow-wait-log.ts";
 import { createBuilder } from "../builder/builder.ts";
 import { createBuildkit } from "../builder/buildkit/buildkit.ts";
+import { createDiagnostics } from "../diagnostics/diagnostics.ts";
+import { platformProblems } from "../diagnostics/health/platform-problems.ts";
 import type { EngineContext } from "../engine/context.ts";
 import { createEngine } from "../engine/engine.ts";
+import { publishLayerIds } from "../engine/layer-ids.ts";
 import { dockerPluginDirectories } from "../engine/plugins/discovery.ts";
 import { systemAddress } from "../engine/swarm/address.ts";
+import type { HostExecutor } from "../engine/swarm/executor.ts";
 import { createSwarmHost } from "../engine/swarm/host.ts";
-import { findRsync } from "../engine/volumes/transfer/rsync.ts";
 import { hostInterfaces } from "../engine/swarm/interfaces.ts";
 import type { Engine } from "../engine/types.ts";
 import { VERSION_TEXT } from "../engine/version.ts";
+import { findRsync } from "../engine/volumes/transfer/rsync.ts";
 import { disableCoreDumps } from "../kernel/process/core-dump.ts";
 import { releaseStartup } from "../kernel/process/heap-tuning.ts";
 import { openRtnl } from "../kernel/rtnl.ts";
@@ -34,24 +38,20 @@ import { useProxies } from "../runtime/registry/agents.ts";
 import { startRuntime } from "../runtime/runtime.ts";
 import { createSwarmNode } from "../swarm/node/node.ts";
 import { awaitDockerDependencies, unmetDependencies } from "./boot-order.ts";
+import { writeReport } from "./diagnostic-report.ts";
 import { claim } from "./directory-locks.ts";
-import { publishLayerIds } from "../engine/layer-ids.ts";
-import { refuseDockersData, refuseIncompleteTakeover, logDockerConfigHint } from "./docker-install.ts";
+import { logDockerConfigHint, refuseDockersData, refuseIncompleteTakeover } from "./docker-install.ts";
 import { dockerSetupProblems } from "./docker-setup-problems.ts";
 import { errorOutput } from "./journal.ts";
-import { isHostShuttingDown } from "./shutdown-detect.ts";
 import { serveMetrics } from "./metrics.ts";
-import { systemdSupervisor } from "./sd-notify.ts";
 import { takePidfile } from "./pidfile.ts";
+import { runtimeDirectories } from "./previous-runtime.ts";
 import { reloadFrom } from "./reload.ts";
-import { writeReport } from "./diagnostic-report.ts";
+import { systemdSupervisor } from "./sd-notify.ts";
 import { type DaemonConfig, helpText, readSettings } from "./settings.ts";
+import { isHostShuttingDown } from "./shutdown-detect.ts";
 import { DOCKER_SOCKET, guardSockets } from "./socket-guard.ts";
 import { listenOnEndpoint } from "./sockets.ts";
-import { runtimeDirectories } from "./previous-runtime.ts";
-import { createDiagnostics } from "../diagnostics/diagnostics.ts";
-import { platformProblems } from "../diagnostics/health/platform-problems.ts";
-import type { HostExecutor } from "../engine/swarm/executor.ts";
 
 /**
  * The exit code for invalid configuration, from sysexits.h. It signals to the service manager that a restart cannot help.
@@ -199,7 +199,6 @@ async function start(
   refuseIncompleteTakeover(config.dataRoot);
   for (const endpoint of config.endpoints) if (endpoint.kind === "unix") await assertFree(endpoint.path);
   parts.use(takePidfile(config.pidfile));
-  parts.use(publishLayerIds(config.dataRoot, config.runDir, log));
 
   const [runtime, network] = await both(
     waitFor(
@@ -291,6 +290,8 @@ async function start(
   const unixSockets = config.endpoints.flatMap((endpoint) => (endpoint.kind === "unix" ? endpoint.path : []));
   parts.use(guardSockets({ sockets: unixSockets, link: DOCKER_SOCKET, runDir: run, clock: systemClock, log }));
   if (config.metrics) parts.use(await serveMetrics(config.metrics, diagnostics.metrics, log));
+  // This comes last. If the start fails, the installer restores 0.6, which would take the link for Docker's data.
+  parts.use(publishLayerIds(config.dataRoot, config.runDir, log));
   const sockets = config.endpoints.map(shownEndpoint).join(",");
   // This work is delayed, so that the first requests still find the memory pages that startup loaded.
   const later = setTimeout(() => {

@@ -3,13 +3,11 @@
  * unless the data root has `image/overlay2/layerdb/mounts/ID/mount-id`, and logs errors unless it has
  * `overlay2/MOUNT-ID/diff`.
  *
- * Earlier versions of Skein mistake `image/overlay2` for Docker's data and refuse to start. To allow a downgrade, that
- * path must resolve only while this daemon runs, even if it crashes. `image` is therefore a symlink that passes through
- * `/proc/PID`, which disappears with the daemon, and ends in the run directory, which a reboot empties. All symlinks
- * are relative, because cAdvisor's container sees the host's files below /rootfs.
+ * `image` is a symlink, so that it is not mistaken for Docker's data. All symlinks are relative, because cAdvisor's
+ * container sees the host's files below /rootfs.
  */
 import { mkdirSync, readlinkSync, realpathSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
-import { dirname, join, relative } from "node:path";
+import { basename, dirname, join, relative } from "node:path";
 import type { Logger } from "../base/log.ts";
 import { readFileIfAny } from "../base/storage/file.ts";
 
@@ -20,7 +18,7 @@ const TARGET = "layer-ids";
 /** Whether `image` in this data root is the link that `publishLayerIds` creates. */
 export function hasLayerIdLink(dataRoot: string): boolean {
   try {
-    return new RegExp(`^(\\.\\./)*proc/\\d+/\\.\\./\\.\\./.*${TARGET}$`).test(readlinkSync(join(dataRoot, "image")));
+    return basename(readlinkSync(join(dataRoot, "image"))) === TARGET;
   } catch {
     return false;
   }
@@ -47,7 +45,7 @@ export function publishLayerIds(dataRoot: string, runDir: string, log: Logger): 
     symlinkSync(relative(dirname(mounts), join(dataRoot, "containers")), mounts);
     mkdirSync(join(dataRoot, "overlay2", MOUNT_ID, "diff"), { recursive: true, mode: 0o700 });
     withdraw();
-    symlinkSync(`${relative(dataRoot, realpathSync("/proc/self"))}/../..${target}`, link);
+    symlinkSync(relative(realpathSync(dataRoot), target), link);
   }, `failed to create ${link}; cAdvisor will report no containers`);
   return { [Symbol.dispose]: () => attempt(withdraw, `failed to remove ${link}`) };
 }

@@ -3,12 +3,13 @@ import { execFile } from "node:child_process";
 import { mkdirSync, rmdirSync } from "node:fs";
 import { promisify } from "node:util";
 import { KeyedMutex } from "../base/async.ts";
-import { sleep, systemClock } from "../base/time/clock.ts";
 import { conflict, messageOf } from "../base/errors.ts";
-import { makeDirectory } from "../base/storage/file.ts";
 import { grpcCodeOf, status } from "../base/grpc/grpc.ts";
 import type { Logger } from "../base/log.ts";
 import { fileIdentity } from "../base/process/programs.ts";
+import { makeDirectory } from "../base/storage/file.ts";
+import { sleep, systemClock } from "../base/time/clock.ts";
+import { mountWith, unmountAsync, withRootOf } from "../kernel/mounts/mount.ts";
 import {
   cgroupTrees,
   hasMixedControllers,
@@ -17,12 +18,11 @@ import {
   removeCgroups,
 } from "../kernel/process/cgroup.ts";
 import { expectMove } from "../kernel/process/cgroup-migration-warmup.ts";
-import { mountWith, unmountAll, unmountAsync, withRootOf } from "../kernel/mounts/mount.ts";
 import { OomLog } from "../kernel/process/oom.ts";
 import { AppArmor } from "./apparmor.ts";
-import { type CgroupDriver, type CgroupLocation, cgroupOf, cgroupLocation, scopeNamed, scopeOf } from "./cgroups.ts";
+import { type CgroupDriver, type CgroupLocation, cgroupLocation, cgroupOf, scopeNamed, scopeOf } from "./cgroups.ts";
 import { changesOf } from "./container-diff.ts";
-import { RECONNECT_TIMEOUT_MS, type Containerd, connectContainerd } from "./containerd/client.ts";
+import { type Containerd, connectContainerd, RECONNECT_TIMEOUT_MS } from "./containerd/client.ts";
 import { containerdPaths } from "./containerd/config.ts";
 import { translate } from "./containerd/errors.ts";
 import { Supervisor } from "./containerd/supervisor.ts";
@@ -30,6 +30,7 @@ import { clearIncoming } from "./images/blob-files.ts";
 import { diskSpaceAt } from "./images/disk-space.ts";
 import { ContainerdImages } from "./images/store.ts";
 import { viewOf } from "./images/view.ts";
+import { initFilesIn } from "./init-files.ts";
 import { updateIoRules } from "./io-rules.ts";
 import { mountReadOnly, mountSnapshot } from "./layer-mount.ts";
 import { layerSize } from "./layer-size.ts";
@@ -39,9 +40,9 @@ import { ociResources } from "./spec/resources.ts";
 import { scopeAssignments, scopeCpus } from "./spec/systemd-scope.ts";
 import { readStats } from "./stats.ts";
 import { TaskContainers } from "./tasks/containers.ts";
+import { holdFifos, unmountRootfs } from "./tasks/crash-cleanup.ts";
 import { resourcesAny } from "./tasks/encode.ts";
 import { Exits } from "./tasks/exits.ts";
-import { holdFifos, unmountRootfs } from "./tasks/crash-cleanup.ts";
 import { isRuntimeMissing } from "./tasks/orphans.ts";
 import { ShimLimiter } from "./tasks/shim-limiter.ts";
 import { StoredContainers } from "./tasks/stored.ts";
@@ -60,7 +61,6 @@ import type {
   RuntimeVersion,
   StartedProcess,
 } from "./types.ts";
-import { initFilesIn } from "./init-files.ts";
 
 const run = promisify(execFile);
 
@@ -109,12 +109,6 @@ export async function startRuntime(options: RuntimeOptions, log: Logger): Promis
     throw translate(error, options.address ? `containerd at ${options.address}` : undefined);
   }
 }
-
-/**
- * Earlier versions bind-mounted crun here. Their shims call it by this path, so the mount stays while any container runs, and the
- * copy of crun underneath it stays permanently.
- */
-const legacyCrunMount = (root: string): string => `${root}/oci/bin/crun`;
 
 class ContainerdRuntime implements Runtime {
   readonly images: ImageStore;
@@ -477,7 +471,6 @@ class ContainerdRuntime implements Runtime {
     this.#exits.dispose();
     this.#containers.dispose();
     await this.#supervisor?.[Symbol.asyncDispose]();
-    if (this.#supervisor && !this.#containers.runsAny) unmountAll(legacyCrunMount(this.#options.root));
     this.#containerd.close();
     // Only empty cgroups are removed, so running containers keep theirs. Slices belong to systemd.
     if (this.#cgroups.driver === "cgroupfs") removeCgroups(this.#cgroups.parent);

@@ -1,24 +1,18 @@
 /**
  * Debian's cAdvisor, in a container with the mounts of its published stacks, exports the same metrics on both engines.
- * The files that it needs survive a restart, and do not prevent a rollback.
+ * The files that it needs survive a restart.
  */
 import assert from "node:assert/strict";
-import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { startDetached, terminate } from "../../src/base/process/process.ts";
-import { bundledDir } from "../../src/base/process/programs.ts";
-import { daemonCommand, inside, respondsToPing } from "../../src/lab/host.ts";
+import { terminate } from "../../src/base/process/process.ts";
+import { daemonCommand } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { debianLatest } from "../support/debian-latest.ts";
-import { earlierDaemon } from "../support/earlier-version.ts";
 import { ensureDaemon } from "../support/faults.ts";
 import { soonStable, TestLab } from "../support/lab.ts";
 import { newerDocker } from "../support/newer-docker.ts";
 import { eventually } from "../support/wait.ts";
-
-/** A version that takes `image/overlay2` in its data root for a sign of Docker's data. */
-const EARLIER = "ce1c0e9a";
 
 let lab: TestLab;
 let cadvisor: string;
@@ -89,42 +83,6 @@ for (const signal of ["SIGTERM", "SIGKILL"] as const) {
     await ensureDaemon(lab, "skein");
     await start("skein", `after-${signal}`);
     await samplesOf("skein", `after-${signal}`);
-  });
-
-  test(`${EARLIER} starts after ${signal}, and its containers are reported after the next upgrade`, async () => {
-    const { host, state } = hostOf(lab.lab, "skein");
-    const [pidfile, log] = [join(host.runDir, "earlier.pid"), join(host.runDir, `earlier-${signal}.log`)];
-    // It would replace the bundled containerd with the host's older one, which ends the containers.
-    const programs = ["env", `PATH=${bundledDir()}:${process.env.PATH}`];
-    const command = [...programs, earlierDaemon(EARLIER), ...daemonCommand(host).slice(1), "--pidfile", pidfile];
-    const pid = await lab.ok("skein", "inspect", "-f", "{{.State.Pid}}", "early");
-    await stopDaemon(signal);
-    startDetached(inside(state, command), log);
-    await eventually(
-      "the earlier daemon responds",
-      async () => assert.ok(await respondsToPing(host.socket), readFileSync(log, "utf8")) === undefined,
-    );
-    assert.equal(await lab.ok("skein", "inspect", "-f", "{{.State.Pid}}", "early"), pid);
-    await start("skein", `earlier-${signal}`);
-
-    const daemon = readFileSync(pidfile, "utf8").trim();
-    await lab.in("skein", "kill", daemon);
-    await eventually("it exits", async () => (await lab.in("skein", "test", "-e", `/proc/${daemon}`)).code !== 0);
-    await ensureDaemon(lab, "skein");
-    await startCadvisor("skein");
-    await samplesOf("skein", `earlier-${signal}`);
-
-    // It keeps that version's default runtime.
-    await lab.ok("skein", "exec", `earlier-${signal}`, "true");
-    await lab.ok("skein", "restart", "-t0", `earlier-${signal}`);
-    const [id, runtime] = (
-      await lab.ok("skein", "inspect", "-f", "{{.Id}} {{.HostConfig.Runtime}}", `earlier-${signal}`)
-    ).split(" ");
-    assert.equal(runtime, "crun");
-    assert.deepEqual(
-      globSync(`**/{crun,runc}/skein/${id}`, { cwd: host.runDir }).map((path) => path.split("/").at(-3)),
-      ["crun"],
-    );
   });
 }
 

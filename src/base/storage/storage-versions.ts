@@ -1,6 +1,6 @@
 /**
  * Format versions of the JSON documents on disk; docs/internals/protocols.md has the rule. Adding a field needs no new version,
- * because readers preserve unknown fields. A change that an earlier version would misread raises the document's
+ * because readers accept unknown fields. A change that an earlier version would misread raises the document's
  * `format`, and that version then leaves the document untouched. A missing `format` means 1.
  */
 export const formats = {

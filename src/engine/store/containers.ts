@@ -6,17 +6,16 @@
  */
 import { existsSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { DurableFiles, flushDirectory } from "../../base/storage/durable-files.ts";
 import { conflict, invalid, notFound } from "../../base/errors.ts";
-import { readFileIfAny, writeFileAtomicNoSync, namesIn } from "../../base/storage/file.ts";
-import { parseDocument } from "../../base/storage/storage-versions.ts";
 import type { Logger } from "../../base/log.ts";
-import { type Rest, unknownFieldsOf, withUnknownFields } from "../../base/storage/unknown-fields.ts";
+import { DurableFiles, flushDirectory } from "../../base/storage/durable-files.ts";
+import { namesIn, readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
+import { parseDocument } from "../../base/storage/storage-versions.ts";
 import {
+  describeUnreadable,
   mentions,
   type UnreadableRecord,
   unreadableRecord,
-  describeUnreadable,
 } from "../../base/storage/unreadable-records.ts";
 import type { DeferredCleanup } from "../deferred-cleanup.ts";
 import { writeLayerId } from "../layer-ids.ts";
@@ -24,8 +23,8 @@ import { logAttributes, logFacts } from "../logs/attributes.ts";
 import type { Forwarding } from "../logs/forward/forwarding.ts";
 import { ContainerLog } from "../logs/log.ts";
 import { Container } from "./container.ts";
-import { hasDockerConfig, writeDockerConfig } from "./docker-config.ts";
 import { type ContainerRecord, containerRecord } from "./container-record.ts";
+import { hasDockerConfig, writeDockerConfig } from "./docker-config.ts";
 
 const FILE = "container.json";
 /**
@@ -43,8 +42,6 @@ export class ContainerStore {
   readonly #byId = new Map<string, Container>();
   /** Names in use, including those of containers being created. */
   readonly #names = new Map<string, string>();
-  /** Unknown fields that a later version wrote into records. They are preserved on save. */
-  readonly #unknownFields = new Map<string, Rest>();
   readonly #unread = new Map<string, UnreadableRecord>();
   /** Directories without a record that an earlier daemon left. */
   readonly #unfinished = new Set<string>();
@@ -172,7 +169,7 @@ export class ContainerStore {
   async save(container: Container): Promise<void> {
     const { id, record } = container;
     const path = join(this.dir(id), FILE);
-    const text = JSON.stringify(withUnknownFields(record, this.#unknownFields.get(id)));
+    const text = JSON.stringify(record);
     if (isEphemeral(record)) writeFileAtomicNoSync(path, text, EPHEMERAL_MODE);
     else await this.#files.write(path, text);
   }
@@ -207,7 +204,6 @@ export class ContainerStore {
     const { id, name, record, log } = container;
     if (log.forwarder) this.#forwarding.release(record.hostConfig.LogConfig.Type, log.path, log.forwarder);
     this.#byId.delete(id);
-    this.#unknownFields.delete(id);
     this.release(name, id);
     const dir = this.dir(id);
     this.#files.cancel(join(dir, FILE));
@@ -249,12 +245,9 @@ export class ContainerStore {
         this.#unfinished.add(id);
         return;
       }
-      const written = parseDocument("container", text);
-      const record = containerRecord(written, "");
+      const record = containerRecord(parseDocument("container", text), "");
       if (record.id !== id) throw new Error(`it is the record of ${record.id || "nothing"}`);
       this.reserve(record.name, id);
-      const rest = unknownFieldsOf(written, record);
-      if (rest) this.#unknownFields.set(id, rest);
       this.add(record);
     } catch (error) {
       const unread = unreadableRecord("container", id, path, text, error);

@@ -9,7 +9,6 @@ const MS_RDONLY = 0x1;
 const MS_REMOUNT = 0x20;
 const MS_BIND = 0x1000;
 const MS_REC = 0x4000;
-const MS_MOVE = 0x2000;
 const MS_PRIVATE = 0x40000;
 const MS_SHARED = 0x100000;
 const MNT_DETACH = 2;
@@ -67,17 +66,6 @@ export function makeShared(target: string): void {
 /** Makes this mount read-only. Other mounts of the file system are unaffected. */
 export function makeReadOnly(target: string): void {
   libc.mount("", target, "", MS_BIND | MS_REMOUNT | MS_RDONLY, "");
-}
-
-/** Moves a mount. Below a shared mount the kernel forbids that, so it is bind-mounted and unmounted instead. */
-export function moveMount(from: string, to: string): void {
-  try {
-    libc.mount(from, to, "", MS_MOVE, "");
-  } catch (error) {
-    if (errnoOf(error) !== "EINVAL") throw error;
-    bindMount(from, to);
-    unmount(from);
-  }
 }
 
 /**

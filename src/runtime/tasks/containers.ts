@@ -7,30 +7,35 @@
  */
 import { existsSync, mkdirSync } from "node:fs";
 import { setImmediate as turn } from "node:timers/promises";
-import { bundledDir } from "../../base/process/programs.ts";
 import { Status } from "#proto/containerd/v1/types/task_pb.js";
 import { KeyedMutex } from "../../base/async.ts";
-import { sleep, systemClock } from "../../base/time/clock.ts";
-import { pollUntil } from "../../base/time/repeat.ts";
 import { conflict, messageOf, unavailable } from "../../base/errors.ts";
 import { grpcMessageOf } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
+import { bundledDir } from "../../base/process/programs.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
+import { sleep, systemClock } from "../../base/time/clock.ts";
+import { pollUntil } from "../../base/time/repeat.ts";
 import { cgroupProcesses, cgroupTrees, oomKills } from "../../kernel/process/cgroup.ts";
 import { withCgroupWarmup } from "../../kernel/process/cgroup-migration-warmup.ts";
+import { setOomScore } from "../../kernel/process/oom.ts";
 import type { AppArmor } from "../apparmor.ts";
 import { type CgroupLocation, cgroupOf, cgroupsPath } from "../cgroups.ts";
 import { CompiledSeccomp } from "../compiled-seccomp.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { ifFound, ignoreNotFound, isTimeout, translate, translateStart } from "../containerd/errors.ts";
+import { viewOf } from "../images/view.ts";
+import { writeInitFiles } from "../init-files.ts";
+import { explainLayerError } from "../layer-storage.ts";
 import { type OciRuntime, runtimeNamed } from "../oci.ts";
-import { kernelLacksX32 } from "../x32.ts";
 import type { SnapshotMount } from "../rootfs.ts";
 import { layersOf } from "../rootfs.ts";
 import { ociSpec } from "../spec/generate.ts";
 import type { OciSpec } from "../spec/oci.ts";
 import { withReadOnlyBelow } from "../spec/recursive-readonly.ts";
+import { checkBindTargets, checkCommand, checkKernelMounts } from "../start-checks.ts";
 import type { ContainerSpec, ExecSpec, ExitStatus, ListedContainer, RootfsSpec, StartedProcess } from "../types.ts";
+import { kernelLacksX32 } from "../x32.ts";
 import { runcOptions } from "./encode.ts";
 import { Execs } from "./execs.ts";
 import { type Exits, exitStatus, isoOf } from "./exits.ts";
@@ -40,13 +45,8 @@ import { enlargePipe } from "./pipe-size.ts";
 import { ShimLimiter } from "./shim-limiter.ts";
 import { type Shim, shimAt, shims } from "./shims.ts";
 import { SharedMemory } from "./shm.ts";
-import { START_TIMEOUT_MS, expectEnd, type FifoPaths, makeFifos, type Stdio, taskIo } from "./stdio.ts";
+import { expectEnd, type FifoPaths, makeFifos, START_TIMEOUT_MS, type Stdio, taskIo } from "./stdio.ts";
 import { allowExisting, type StoredContainers, userIn } from "./stored.ts";
-import { setOomScore } from "../../kernel/process/oom.ts";
-import { writeInitFiles } from "../init-files.ts";
-import { explainLayerError } from "../layer-storage.ts";
-import { viewOf } from "../images/view.ts";
-import { checkBindTargets, checkCommand, checkKernelMounts } from "../start-checks.ts";
 
 export interface ContainersOptions {
   readonly run: string;
@@ -544,11 +544,6 @@ export class TaskContainers {
         pid: running ? (task?.pid ?? 0) : 0,
       };
     });
-  }
-
-  /** Whether any container has a task, including exited containers whose cleanup is pending. */
-  get runsAny(): boolean {
-    return this.#live.size > 0;
   }
 
   /**

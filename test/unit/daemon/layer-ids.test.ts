@@ -1,13 +1,12 @@
 /** The files that cAdvisor reads, and the check for Docker's data that looks at the same path. */
 import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempDisposableSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { refuseDockersData } from "../../../src/daemon/docker-install.ts";
-import { hasLayerIdLink, publishLayerIds } from "../../../src/engine/layer-ids.ts";
+import { publishLayerIds } from "../../../src/engine/layer-ids.ts";
 import { request, testHost } from "../engine/fakes.ts";
 
 function directories() {
@@ -32,26 +31,18 @@ test("a container's mount-id names a directory, also if an earlier version creat
   refuseDockersData(data);
 });
 
-test("image/overlay2 is gone after a shutdown, a reboot and a kill", () => {
+test("a shutdown removes the link, and one that a killed daemon of this version or of 0.6 has left is replaced", () => {
   using dir = directories();
   const isThere = () => existsSync(join(dir.data, "image/overlay2"));
   publishLayerIds(dir.data, dir.run, nullLogger)[Symbol.dispose]();
   assert.ok(!isThere());
 
-  publishLayerIds(dir.data, dir.run, nullLogger);
-  assert.ok(isThere());
-  rmSync(join(dir.run, "layer-ids"), { recursive: true });
-  assert.ok(!isThere());
-
-  const script = `const { publishLayerIds } = await import(process.argv[1]);
-    publishLayerIds(process.argv[2], process.argv[3], console);
-    if (fs.existsSync(process.argv[2] + "/image/overlay2")) process.kill(process.pid, "SIGKILL");`;
-  const module = import.meta.resolve("../../../src/engine/layer-ids.ts");
-  assert.equal(spawnSync(process.execPath, ["-e", script, module, dir.data, dir.run]).signal, "SIGKILL");
-  assert.ok(hasLayerIdLink(dir.data) && !isThere());
-
-  using _published = publishLayerIds(dir.data, dir.run, nullLogger);
-  assert.ok(isThere());
+  symlinkSync(`../../../proc/4194304/../..${dir.run}/layer-ids`, join(dir.data, "image"));
+  for (let start = 0; start < 2; start++) {
+    refuseDockersData(dir.data);
+    publishLayerIds(dir.data, dir.run, nullLogger);
+    assert.ok(isThere());
+  }
 });
 
 test("Docker's image store is refused and left alone, also behind a link", () => {

@@ -3,7 +3,6 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "no
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { processRef } from "../../../src/base/process/process.ts";
 import { takePidfile } from "../../../src/daemon/pidfile.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-pidfile-"));
@@ -13,19 +12,16 @@ test("the file contains only the pid, and excludes a second daemon", () => {
   const path = join(dir, "run/skeind.pid");
   {
     using _ = takePidfile(path);
-    const text = readFileSync(path, "utf8");
-    assert.deepEqual([text.trim(), text.split(" ")[0]], [String(process.pid), String(process.pid)]);
+    assert.equal(readFileSync(path, "utf8"), `${process.pid}\n`);
     assert.throws(() => takePidfile(path), new RegExp(`another skeind \\(pid ${process.pid}\\) is running`));
   }
   assert.equal(existsSync(path), false);
 });
 
-test("a stale file is taken over, also from version 0.1.0; a running daemon of that version is respected", () => {
+test("a stale file is taken over", () => {
   const path = join(dir, "old.pid");
   for (const left of ["4194304\n", `${process.pid} 1\n`, ""]) {
     writeFileSync(path, left);
     takePidfile(path)[Symbol.dispose]();
   }
-  writeFileSync(path, `${process.ppid} ${processRef(process.ppid)?.startTime}\n`);
-  assert.throws(() => takePidfile(path), /another skeind/);
 });

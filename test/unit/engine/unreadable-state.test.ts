@@ -63,20 +63,6 @@ test("a created container gets its layer if the daemon crashed before creating i
   );
 });
 
-test("unknown fields from a later version survive a change", async () => {
-  await using host = await testHost();
-  const { Id } = await host.engine.containers.create(request({ name: "web", host: { Binds: ["data:/d"] } }));
-  const path = recordOf(host, Id);
-  const record = JSON.parse(readFileSync(path, "utf8"));
-  record.later = { a: [1] };
-  record.hostConfig.Later = "x";
-  record.mounts[0].later = true;
-  writeFileSync(path, JSON.stringify(record));
-  await host.restart();
-  await host.engine.containers.rename("web", "www");
-  assert.deepEqual(JSON.parse(readFileSync(path, "utf8")), { ...record, name: "www" });
-});
-
 test("a container with an unreadable record keeps running, and its output is logged", async () => {
   await using host = await testHost();
   const { Id } = await host.engine.containers.create(request({ name: "web" }));

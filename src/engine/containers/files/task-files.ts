@@ -5,51 +5,22 @@
  * open them. Each file is bind-mounted separately, so the container's user needs no access to the directory. The tmpfs
  * exists from the first task to the last and survives daemon restarts.
  */
-import { chmodSync, chownSync, cpSync, mkdirSync, readdirSync, rmdirSync, statSync, writeFileSync } from "node:fs";
+import { chmodSync, chownSync, mkdirSync, readdirSync, rmdirSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { makeDirectory } from "../../../base/storage/file.ts";
-import { removeTree } from "../../../base/storage/remove-tree.ts";
-import { mountWith, moveMount, unmount } from "../../../kernel/mounts/mount.ts";
+import { mountWith, unmount } from "../../../kernel/mounts/mount.ts";
 import type { EngineContext } from "../../context.ts";
-import type { TaskExtras } from "../../types.ts";
 import type { ContainerRecord } from "../../store/container-record.ts";
+import type { TaskExtras } from "../../types.ts";
 
 const homeOf = (ctx: EngineContext): string => join(ctx.paths.run, "tasks");
 const taskDir = (ctx: EngineContext, id: string): string => join(homeOf(ctx), id);
 
 const isMounted = (dir: string): boolean => statSync(dir).dev !== statSync(dirname(dir)).dev;
 
-/** Mounts the tmpfs. Files that an earlier version left there without one are moved into it. */
 function openHome(home: string): void {
   makeDirectory(home, 0o700);
-  if (isMounted(home)) return;
-  const fresh = `${home}.new`;
-  mkdirSync(fresh, { recursive: true, mode: 0o700 });
-  if (isMounted(fresh)) unmount(fresh);
-  mountWith("tmpfs", "skein-tasks", fresh, ["mode=0700"]);
-  for (const name of readdirSync(home)) {
-    cpSync(join(home, name), join(fresh, name), { recursive: true, preserveTimestamps: true });
-    copyOwners(join(home, name), join(fresh, name));
-    removeTree(join(home, name));
-  }
-  moveMount(fresh, home);
-  rmdirSync(fresh);
-}
-
-/** Copies owners and modes, which `cpSync` does not preserve. */
-function copyOwners(from: string, to: string): void {
-  const { uid, gid, mode } = statSync(from);
-  chownSync(to, uid, gid);
-  chmodSync(to, mode & 0o7777);
-  if (statSync(from).isDirectory()) {
-    for (const name of readdirSync(from)) copyOwners(join(from, name), join(to, name));
-  }
-}
-
-/** At startup, secures task files that an earlier version left accessible to other users. */
-export function adoptTaskFiles(ctx: Pick<EngineContext, "paths">): void {
-  const home = join(ctx.paths.run, "tasks");
-  if (statSync(home, { throwIfNoEntry: false })) openHome(home);
+  if (!isMounted(home)) mountWith("tmpfs", "skein-tasks", home, ["mode=0700"]);
 }
 
 /** Never throws, because an error would leave the container stuck in removal. */
