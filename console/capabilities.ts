@@ -34,13 +34,13 @@ export function usePermission(needed: Role): boolean {
  */
 export function usePortHost(): string {
   const configured = useAbout()?.nodeAddress ?? "";
-  const summary = useTopic("now").rows.get("summary");
+  const summary = useTopic("summary").rows.get("summary");
   return configured || (summary && "address" in summary ? summary.address : "");
 }
 
 /** Reports whether the connected engine is a manager that can show the swarm's objects. */
 export function useIsManager(): boolean {
-  const summary = useTopic("now").rows.get("summary");
+  const summary = useTopic("summary").rows.get("summary");
   return summary !== undefined && "services" in summary;
 }
 

@@ -2,10 +2,15 @@
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Summary } from "../src/diagnostics/watch/types.ts";
-import { pause } from "./retry.ts";
-import { connect, disconnect, useConnection, useTopic, whenComplete } from "./subscriptions.ts";
+import { useAbout, usePermission } from "./capabilities.ts";
+import { Help, Jump } from "./components/shortcuts.tsx";
+import { SignIn } from "./components/sign-in.tsx";
+import { Drawer } from "./components/terminals.tsx";
+import { clock } from "./format.ts";
+import { Loading } from "./loading.tsx";
 import { EventsPage } from "./pages/events.tsx";
 import { FlowsPage } from "./pages/flows.tsx";
+import { ImagesPage } from "./pages/images.tsx";
 import { LogsPage } from "./pages/logs.tsx";
 import { NetworkPage } from "./pages/network.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
@@ -16,16 +21,11 @@ import { SecretsPage } from "./pages/secrets.tsx";
 import { ServicePage } from "./pages/service.tsx";
 import { ServicesPage } from "./pages/services.tsx";
 import { StackPage, StacksPage } from "./pages/stacks.tsx";
-import { ImagesPage } from "./pages/images.tsx";
 import { VolumesPage } from "./pages/volumes.tsx";
-import { Help, Jump } from "./components/shortcuts.tsx";
-import { SignIn } from "./components/sign-in.tsx";
-import { clock } from "./format.ts";
-import { Drawer } from "./components/terminals.tsx";
+import { pause } from "./retry.ts";
 import { navigate, type PageLocation, useLocation } from "./router.ts";
-import { useAbout, usePermission } from "./capabilities.ts";
-import { type SessionStart, beginSession, hasLink, isTeam, signOut, whenInSession } from "./session.ts";
-import { Loading } from "./loading.tsx";
+import { beginSession, hasLink, isTeam, type SessionStart, signOut, whenInSession } from "./session.ts";
+import { connect, disconnect, useConnection, useTopic, whenComplete } from "./subscriptions.ts";
 
 const sections = [
   { at: "", title: "Overview" },
@@ -71,7 +71,7 @@ function Frame() {
   const change = usePermission("operate");
   const mayRead = usePermission("logs");
   const { name = "", role } = useAbout() ?? {};
-  const summary = useTopic("now").rows.get("summary") as Summary | undefined;
+  const summary = useTopic("summary").rows.get("summary") as Summary | undefined;
   const main = useRef<HTMLElement>(null);
   const [open, setOpen] = useState<"" | "help" | "jump">("");
   const at = place.path.join("/");

@@ -3,10 +3,10 @@
  * tab.
  */
 import { useLayoutEffect, useReducer } from "preact/hooks";
-import type { WatchRows, WatchLine } from "../src/diagnostics/watch/types.ts";
+import type { WatchLine, WatchRows } from "../src/diagnostics/watch/types.ts";
+import { useLoading } from "./loading.tsx";
 import { fetchWithRetry, pause } from "./retry.ts";
 import { currentSession, dropSession, onSession } from "./session.ts";
-import { useLoading } from "./loading.tsx";
 
 type RowOf<L extends string> = L extends keyof WatchRows
   ? WatchRows[L]
@@ -100,7 +100,7 @@ function send(message: Readonly<Record<string, unknown>>): void {
  * large swarm.
  */
 const sendTopics = () =>
-  send({ looks: hidden ? [] : [...tables].flatMap(([topic, { users }]) => (users > 0 ? [topic] : [])).reverse() });
+  send({ topics: hidden ? [] : [...tables].flatMap(([topic, { users }]) => (users > 0 ? [topic] : [])).reverse() });
 
 let isSendScheduled = false;
 function scheduleSendTopics(): void {
@@ -164,7 +164,7 @@ const complete = Promise.withResolvers<void>();
 export const whenComplete = complete.promise;
 
 function onMessage(line: WatchLine & { readonly lost?: string; readonly refused?: string }): void {
-  const table = tables.get(line.look);
+  const table = tables.get(line.topic);
   if (!table) return;
   if (line.lost !== undefined) {
     setStatus("lost", line.lost);
@@ -213,7 +213,7 @@ function greet(): void {
   const session = currentSession();
   if (isGreeted || !session || socket?.readyState !== WebSocket.OPEN) return;
   isGreeted = true;
-  send({ session, many: true, about: true });
+  send({ session, about: true });
   setStatus("open");
   sendTopics();
   for (const listener of opened) listener();

@@ -2,8 +2,8 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { JobRunView, PortRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
-import { choose, serviceAt } from "../router.ts";
 import { ago, number, splitReason } from "../format.ts";
+import { choose, serviceAt } from "../router.ts";
 
 /** Shows a relative time, with the absolute time as a tooltip. */
 export function Ago({ at }: { readonly at: number }) {
@@ -94,8 +94,7 @@ function Part({ share }: { readonly share: number }) {
   return <i style={{ width: `${Math.round(100 * Math.min(1, share))}%` }} />;
 }
 
-/** Engines before 0.5.0 send no verdict. */
-const hasFailedRelease = ({ verdict }: Partial<ServiceRow>): boolean => verdict?.state === "failed";
+const hasFailedRelease = ({ verdict }: ServiceRow): boolean => verdict.state === "failed";
 
 export function isDegraded(service: ServiceRow): boolean {
   const { job, mode, running, completed, wanted } = service;

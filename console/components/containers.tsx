@@ -1,11 +1,11 @@
 /** Lists the connected engine's containers. This is the main view on a worker and on a host outside a swarm. */
 import type { ContainerRow, UsageRow } from "../../src/diagnostics/watch/types.ts";
-import { useTopic } from "../subscriptions.ts";
 import { usePermission } from "../capabilities.ts";
-import { Load } from "./load.tsx";
-import { State, Table } from "./common.tsx";
-import { openTerminal } from "./terminals.tsx";
 import { byName } from "../format.ts";
+import { useTopic } from "../subscriptions.ts";
+import { State, Table } from "./common.tsx";
+import { Load } from "./load.tsx";
+import { openTerminal } from "./terminals.tsx";
 
 export function StandaloneContainers({ host }: { readonly host: string }) {
   const rows = [...useTopic("containers").rows.values()];
@@ -77,7 +77,7 @@ export function ContainerTable({
 
 /** Explains why a list of swarm objects is empty. `otherwise` is the message on a manager. */
 export function EmptyState({ otherwise }: { readonly otherwise: string }) {
-  const summary = useTopic("now").rows.get("summary");
+  const summary = useTopic("summary").rows.get("summary");
   const role = summary && "role" in summary ? summary.role : "none";
   const managers = summary && "managers" in summary ? summary.managers : [];
   return (

@@ -56,7 +56,6 @@ export function UsageGraphs({ history: { results, spanMs, error }, node }: Usage
   );
 }
 
-/** Older engines do not report their disk. */
 export function FreeDisk({ disk }: Pick<HostUsageHistory, "disk">) {
   if (!disk) return null;
   return (

@@ -1,31 +1,31 @@
 /** The page of one node: its role, tasks, containers and engine status. */
 import { useState } from "preact/hooks";
+import { shellWord } from "../../src/base/quoting.ts";
 import type { NodeDevices } from "../../src/console/types.ts";
-import type { StatusView } from "../../src/diagnostics/inspect/types.ts";
-import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
+import { inCauseOrder } from "../../src/diagnostics/health/cause-order.ts";
 import type { Finding } from "../../src/diagnostics/health/types.ts";
+import type { StatusView } from "../../src/diagnostics/inspect/types.ts";
 import type { NodeRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
+import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
+import type { StatefulSlotList } from "../../src/swarm/volumes/slot-views.ts";
 import { useApi, useRefresh } from "../api.ts";
-import { useTopic } from "../subscriptions.ts";
+import { usePermission } from "../capabilities.ts";
+import { Opener } from "../components/action.tsx";
 import { Change, type RequestedChange } from "../components/change.tsx";
-import { ContainerTable } from "../components/containers.tsx";
-import { Load, traffic, useUsage } from "../components/load.tsx";
 import { State, Table } from "../components/common.tsx";
+import { ContainerTable } from "../components/containers.tsx";
 import { Findings } from "../components/findings.tsx";
+import { Load, traffic, useUsage } from "../components/load.tsx";
 import { DrainProgress } from "../components/moves.tsx";
 import { NodeLabels } from "../components/node-actions.tsx";
-import { Opener } from "../components/action.tsx";
 import { FreeDisk, UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
-import { serviceAt } from "../router.ts";
-import { usePermission } from "../capabilities.ts";
+import { WithCode } from "../components/with-code.tsx";
 import { bytes, count } from "../format.ts";
+import { pinnedDataWarnings, slotsPinnedTo } from "../pinned-data.ts";
+import { serviceAt } from "../router.ts";
+import { useTopic } from "../subscriptions.ts";
 import { InUse, NodeState } from "./nodes.tsx";
 import { TaskReason, taskTone } from "./service.tsx";
-import { WithCode } from "../components/with-code.tsx";
-import { shellWord } from "../../src/base/quoting.ts";
-import { inCauseOrder } from "../../src/diagnostics/health/cause-order.ts";
-import type { StatefulSlotList } from "../../src/swarm/volumes/slot-views.ts";
-import { pinnedDataWarnings, slotsPinnedTo } from "../pinned-data.ts";
 
 const SLOTS_REFRESH_MS = 10_000;
 
@@ -55,7 +55,7 @@ function Known({ node }: { readonly node: NodeRow }) {
   const own = usage.get(node.id);
   const history = useUsageHistory([node.id]);
   const findings = inCauseOrder(
-    [...useTopic("now").rows.values()].filter(
+    [...useTopic("summary").rows.values()].filter(
       (row): row is Finding => "level" in row && (row.about === node.id || row.causedBy === `node/${node.id}`),
     ),
   );

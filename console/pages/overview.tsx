@@ -1,9 +1,11 @@
 /** The Overview page: the status, the problems and their remedies, the nodes' load, endpoints and recent changes. */
 
-import type { StoredEvent } from "../../src/engine/event-types.ts";
-import type { Summary } from "../../src/diagnostics/watch/types.ts";
+import { worstLevel } from "../../src/diagnostics/health/cause-order.ts";
 import type { Finding } from "../../src/diagnostics/health/types.ts";
+import { isDegraded } from "../../src/diagnostics/rows/degraded.ts";
 import type { NodeRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
+import type { Summary } from "../../src/diagnostics/watch/types.ts";
+import type { StoredEvent } from "../../src/engine/event-types.ts";
 import { useApi, useRefresh } from "../api.ts";
 import { usePortHost } from "../capabilities.ts";
 import { Ago, Port, ReplicaBar } from "../components/common.tsx";
@@ -17,8 +19,6 @@ import { nodeAt, serviceAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
 import { addressOf, isBad } from "./events.tsx";
 import { NodeState } from "./nodes.tsx";
-import { isDegraded } from "../../src/diagnostics/rows/degraded.ts";
-import { worstLevel } from "../../src/diagnostics/health/cause-order.ts";
 
 /** The lengths of the lists. Each links to the page that has the rest. */
 const MAX_NODES = 9;
@@ -35,7 +35,7 @@ export function summaryOf(summary: Summary, findings: readonly Finding[]): strin
       ? "No containers are running on this host."
       : `${count(summary.containers.running, "container is running", "containers are running")} on this host.`;
   }
-  const { down = 0, well, total } = services;
+  const { down, well, total } = services;
   const degraded = total - well - down;
   if (total === 0) return "The swarm has no services yet.";
   if (well < total) {
@@ -49,7 +49,7 @@ export function summaryOf(summary: Summary, findings: readonly Finding[]): strin
 }
 
 export function OverviewPage() {
-  const { rows, ready } = useTopic("now");
+  const { rows, ready } = useTopic("summary");
   const services = [...useTopic("services").rows.values()];
   const nodes = [...useTopic("nodes").rows.values()];
   const doctor = useDoctor();

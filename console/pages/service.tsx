@@ -1,25 +1,25 @@
 /** The page of one service: a row per slot and per replacement, with the slot's task history collapsed. */
 
 import type { ServiceView } from "../../src/diagnostics/inspect/types.ts";
-import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
 import type { ServiceRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
+import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
 import { useApi } from "../api.ts";
-import { Domains, hasDomains } from "../components/domains.tsx";
-import { matches, parseFilter } from "../filter.ts";
-import { useTopic } from "../subscriptions.ts";
-import { Configuration } from "../components/configuration.tsx";
-import { FlowGraph } from "../components/flow-graph.tsx";
-import { PolicyCheck } from "../components/policy-check.tsx";
-import { Load, useUsage } from "../components/load.tsx";
-import { ServiceButtons } from "../components/service-buttons.tsx";
-import { Ago, Filter, Port, Reason, State, Table, ReplicaBar, serviceTrouble } from "../components/common.tsx";
-import { openTerminal } from "../components/terminals.tsx";
-import { ServiceData } from "../components/service-data.tsx";
-import { networkAt, nodeAt, stackAt, useLocation } from "../router.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
-import { count } from "../format.ts";
-import { hasFailed, type SlotRow, slotRows } from "../slots.ts";
+import { Ago, Filter, Port, Reason, ReplicaBar, State, serviceTrouble, Table } from "../components/common.tsx";
+import { Configuration } from "../components/configuration.tsx";
+import { Domains, hasDomains } from "../components/domains.tsx";
+import { FlowGraph } from "../components/flow-graph.tsx";
 import { JobFacts } from "../components/job.tsx";
+import { Load, useUsage } from "../components/load.tsx";
+import { PolicyCheck } from "../components/policy-check.tsx";
+import { ServiceButtons } from "../components/service-buttons.tsx";
+import { ServiceData } from "../components/service-data.tsx";
+import { openTerminal } from "../components/terminals.tsx";
+import { matches, parseFilter } from "../filter.ts";
+import { count } from "../format.ts";
+import { networkAt, nodeAt, stackAt, useLocation } from "../router.ts";
+import { hasFailed, type SlotRow, slotRows } from "../slots.ts";
+import { useTopic } from "../subscriptions.ts";
 
 /** Reports whether a task is running, has completed or was shut down on request. */
 const isNormal = ({ state }: TaskRow) => ["running", "complete", "shutdown"].includes(state);
@@ -102,7 +102,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
         {service.job && <JobFacts job={service.job} />}
         <dt>Image</dt>
         <dd class="mono">{service.image}</dd>
-        {service.verdict?.serving.some(({ latest }) => !latest) && (
+        {service.verdict.serving.some(({ latest }) => !latest) && (
           <>
             <dt>Serving</dt>
             <dd>

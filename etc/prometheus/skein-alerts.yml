@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: "containers on {{ $labels.instance }} keep failing"
       - alert: SkeinConnectionTableFills
-        expr: skein_connections / on (instance) group_left skein_connections_limit > 0.8
+        expr: skein_conntrack_entries / on (instance) group_left skein_conntrack_entries_limit > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -4,12 +4,12 @@
  */
 import { invalid } from "../base/errors.ts";
 import { dict, str, struct } from "../base/go-json.ts";
+import type { Diagnostics } from "../diagnostics/diagnostics.ts";
+import type { WatchLine, WatchRows } from "../diagnostics/watch/types.ts";
 import { MAX_EVENTS_RETURNED } from "../engine/store/events.ts";
 import type { Engine } from "../engine/types.ts";
-import type { WatchLine, WatchRows } from "../diagnostics/watch/types.ts";
 import { empty, json, jsonStream } from "./http/reply.ts";
-import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
-import type { Diagnostics } from "../diagnostics/diagnostics.ts";
+import { type ApiRoute, remoteRoute, route } from "./http/router.ts";
 
 const eventBody = struct({ type: str, action: str, id: str, attributes: dict(str) });
 /** Stored events are meant to be read by people, so their size is limited. */
@@ -36,18 +36,11 @@ export function watchRoutes({ history }: Engine, { usageHistory, watch }: Diagno
     remoteRoute("GET", "/skein/v1/usage", () => json(usageHistory.read())),
     // Streams the table of each `topic`, and then its changes.
     remoteRoute("GET", "/skein/v1/watch", ({ query, signal }) => {
-      const topics = [...query.all("topic"), ...query.all("look")]
-        .flatMap((given) => given.split(","))
-        .filter((topic) => topic !== "")
-        .map((topic) => (topic === "summary" ? "now" : topic));
-      return jsonStream(withTopic(watch.open(topics, signal)));
+      const given = query.all("topic");
+      const topics = given.flatMap((list) => list.split(",")).filter((topic) => topic !== "");
+      return jsonStream(watch.open(topics, signal) as AsyncIterable<TopicLine>);
     }),
   ];
 }
 
-type TopicLine = WatchLine<WatchRows[keyof WatchRows]> & { readonly topic: string };
-
-/** Adds the field `topic`. Older clients read the field `look`, in which the topic `summary` is called `now`. */
-async function* withTopic(lines: AsyncIterable<WatchLine>): AsyncGenerator<TopicLine> {
-  for await (const line of lines) yield { topic: line.look === "now" ? "summary" : line.look, ...line } as TopicLine;
-}
+type TopicLine = WatchLine<WatchRows[keyof WatchRows]>;

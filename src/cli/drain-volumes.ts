@@ -1,14 +1,13 @@
 /** `skein node drain --move-volumes`: moves a node's slots with their volumes, one at a time. */
-import { call, type EngineAddress, EngineRefusal } from "../base/engine-client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { conflict, invalid } from "../base/errors.ts";
 import type { DrainVolumes, VolumeMovePlan, VolumeMoveView } from "../swarm/volumes/move-views.ts";
 import { report } from "./follow.ts";
 import {
   awaitMove,
   conclude,
-  nameOfSlot,
-  pinnedSlots,
   fetchMovePlan,
+  nameOfSlot,
   refusalOf,
   startVolumeMove,
   unfinishedMoves,
@@ -24,17 +23,8 @@ export interface DrainVolumePlan {
   readonly left: DrainVolumes["left"];
 }
 
-/** Lists the data on a node. `isComplete` is false with an older manager, which knows only the pinned slots. */
-async function volumesOn(target: EngineAddress, nodeId: string): Promise<DrainVolumes & { isComplete: boolean }> {
-  try {
-    const found = (await call(target, { path: `/skein/v1/nodes/${nodeId}/drain/volumes` })) as DrainVolumes;
-    return { ...found, isComplete: true };
-  } catch (error) {
-    if (!(error instanceof EngineRefusal && error.code === "notFound")) throw error;
-    const slots = (await pinnedSlots(target)).filter((slot) => slot.nodeId === nodeId);
-    return { slots: slots.map((slot) => ({ ...slot, pinned: true })), left: [], isComplete: false };
-  }
-}
+const volumesOn = async (target: EngineAddress, nodeId: string) =>
+  (await call(target, { path: `/skein/v1/nodes/${nodeId}/drain/volumes` })) as DrainVolumes;
 
 /** Lists what stays behind, and previews each move. */
 export async function planAllSlots(
@@ -43,8 +33,6 @@ export async function planAllSlots(
   flags: DrainVolumeFlags,
 ): Promise<DrainVolumePlan> {
   const found = await volumesOn(target, nodeId);
-  if (!found.isComplete)
-    report(flags, "warning: this manager is an older version, and moves only the volumes of pinned services");
   const { leave = [] } = flags;
   // Check the names against all services and not only this node's: in a repeated command, one may have left already.
   for (const name of leave) {

@@ -12,11 +12,11 @@ import {
   outcomeOf,
   type RebalanceView,
 } from "../swarm/status/move-status.ts";
-import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { type DrainPreview, drainPreview, drainPreviewText } from "./drain-preview.ts";
+import { type DrainVolumeFlags, moveAllSlots, planAllSlots, requireMovable } from "./drain-volumes.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { follow, type OutputFlags, printJson, report } from "./follow.ts";
 import { section, table } from "./show/table.ts";
-import { type DrainVolumeFlags, moveAllSlots, planAllSlots, requireMovable } from "./drain-volumes.ts";
 import { discardNestedOption, maxDowntimeOption, printPlan, verifyOption } from "./volume-moves.ts";
 
 function describe({ task, from, to, state, detail }: MoveView): string {
@@ -35,7 +35,7 @@ function describe({ task, from, to, state, detail }: MoveView): string {
 
 const linesOf = ({ moves }: MoveProgress): [string, string][] => moves.map((move) => [move.task, describe(move)]);
 
-/** Prints the last line, and sets the exit status. An older manager reports no outcome, so it is derived here. */
+/** Prints the last line, and sets the exit status. */
 function conclude(flags: OutputFlags, moves: readonly MoveView[], success: string, failure: string): void {
   const counts = [...Map.groupBy(moves, ({ state }) => state)].map(
     ([state, { length }]) => `${count(length, "task")} ${state}`,

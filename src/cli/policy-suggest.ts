@@ -2,14 +2,14 @@
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { Command } from "commander";
 import { isObject } from "../base/collections/object.ts";
+import { engineRequest } from "../base/engine-client.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { POLICY_MODE_LABEL } from "../base/policy/labels.ts";
-import { engineRequest } from "../base/engine-client.ts";
+import { printableLine } from "../base/quoting.ts";
+import { ago } from "../base/time/duration.ts";
 import type { PolicySuggestion, SuggestedService } from "../diagnostics/flows/types.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
-import { ago } from "../base/time/duration.ts";
 import { writeStderr, writeStdout } from "./output.ts";
-import { printableLine } from "../base/quoting.ts";
 
 const MAX_STACK_FILE_BYTES = 1 << 20;
 
@@ -120,7 +120,7 @@ export function suggestionText(
   ].join("\n");
 }
 
-function serviceLines({ name, period, labels, notes, caveats = [] }: SuggestedService, mode: string): string[] {
+function serviceLines({ name, period, labels, notes, caveats }: SuggestedService, mode: string): string[] {
   // A plain key such as "no" or "123" would not be a string in YAML.
   const key = /^(?!(?:y|n|yes|no|on|off|true|false|null)$)[a-z][\w-]*$/i.test(name) ? name : JSON.stringify(name);
   const entries = Object.entries({ ...labels, ...(period && { [POLICY_MODE_LABEL]: mode }) });

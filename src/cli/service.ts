@@ -8,6 +8,7 @@ import { repin } from "./current-copy.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { print } from "./follow.ts";
 import { serviceListCommand } from "./service-list.ts";
+import { pinCommand } from "./service-pin.ts";
 import {
   cancelSlot,
   discardNestedOption,
@@ -19,7 +20,6 @@ import {
   type VolumeMoveFlags,
   verifyOption,
 } from "./volume-moves.ts";
-import { pinCommand } from "./service-pin.ts";
 
 /** Resolves SERVICE.SLOT, or the name of a service with one replica. After scaling down, its slot need not be 1. */
 async function resolveSlot(target: EngineAddress, task: string): Promise<SlotName> {
@@ -102,9 +102,6 @@ export function serviceCommand(): Command {
       const target = engineOf(options);
       const { service, slot } = await resolveSlot(target, task);
       const path = `/skein/v1/services/${encodeURIComponent(service)}/release?slot=${slot}${options.hold ? "&hold=1" : ""}`;
-      // An older manager would ignore `hold`. It also lacks this route, so the request fails before anything is
-      // released.
-      if (options.hold) await call(target, { path: "/skein/v1/pins" });
       const { released } = (await call(target, { method: "POST", path })) as ReleaseView;
       for (const pin of released) {
         const state = pin.node === "" ? "was not restored" : `remains on ${pin.node}`;

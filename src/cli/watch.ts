@@ -4,10 +4,6 @@ import { lines } from "../base/engine-client.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { closedStdout, writeStdout } from "./output.ts";
 
-/** Older engines know only `look=` and call the topic `summary` "now". Newer ones accept both. */
-const legacyNames = (topics: readonly string[]): string[] =>
-  topics.length === 0 ? ["now"] : topics.map((topic) => (topic === "summary" ? "now" : topic));
-
 export function watchCommand(): Command {
   return new Command("watch")
     .description("stream state changes, one JSON document per line")
@@ -18,7 +14,7 @@ export function watchCommand(): Command {
     .option(...hostOption)
     .option(...contextOption)
     .action(async (topics: string[], options: EngineFlags) => {
-      const query = new URLSearchParams({ look: legacyNames(topics).join(",") });
+      const query = new URLSearchParams({ topic: topics.join(",") || "summary" });
       for await (const line of lines(engineOf(options), `/skein/v1/watch?${query}`, closedStdout)) {
         writeStdout(`${JSON.stringify(line)}\n`);
       }

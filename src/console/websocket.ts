@@ -4,16 +4,16 @@
  * watch stream of the engine, read with backpressure from the tab; the engine coalesces changes meanwhile.
  */
 import type { WebSocket } from "ws";
+import { isObject, parseJsonIfValid } from "../base/collections/object.ts";
+import { type EngineAddress, lines } from "../base/engine-client.ts";
+import { messageOf, SkeinError } from "../base/errors.ts";
 import { type Clock, sleep } from "../base/time/clock.ts";
 import { pollUntil } from "../base/time/repeat.ts";
-import { messageOf, SkeinError } from "../base/errors.ts";
 import { Channels } from "./channels.ts";
-import { lines, type EngineAddress } from "../base/engine-client.ts";
 import { replacerFor } from "./redact.ts";
-import { checkRole, type Authenticator } from "./routes.ts";
 import { aboutFor, type ConsoleUser, type Role } from "./roles.ts";
+import { type Authenticator, checkRole } from "./routes.ts";
 import type { Terminals } from "./terminals.ts";
-import { isObject, parseJsonIfValid } from "../base/collections/object.ts";
 
 const AUTH_TIMEOUT_MS = 5_000;
 const RETRY_MS = 1_000;
@@ -67,8 +67,6 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
     await pollUntil(() => !isBehind(), { clock, delayMs: 50, signal }).catch(() => {});
   };
 
-  /** A page loaded from an older version of the console may not support batched messages. */
-  let supportsBatches = false;
   let waiting: string[] = [];
   /** Rate limiter state: the time at which all messages so far would have been sent at the sustained rate. */
   let paidUntil = Number.NEGATIVE_INFINITY;
@@ -79,7 +77,7 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
     const lines = waiting;
     waiting = [];
     paidUntil = Math.max(paidUntil, clock.steady()) + BATCH_INTERVAL_MS;
-    if (supportsBatches && lines.length > 1) sendText(`{"lines":[${lines.join(",")}]}`);
+    if (lines.length > 1) sendText(`{"lines":[${lines.join(",")}]}`);
     else for (const line of lines) sendText(line);
   };
   const enqueue = (line: object) => {
@@ -88,7 +86,7 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
     waiting.push(JSON.stringify(line, replacer));
     // Never delay a snapshot, because the page is waiting for it.
     const wait = paidUntil - BURST * BATCH_INTERVAL_MS - clock.steady();
-    if (!supportsBatches || "all" in line || wait < 0) flush();
+    if ("all" in line || wait < 0) flush();
     else cancelFlush ??= clock.after(Math.max(1, wait), flush);
   };
 
@@ -118,23 +116,23 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
     const place: EngineAddress = node === undefined ? target : { kind: "node", via: target, node };
     while (!signal.aborted) {
       try {
-        for await (const line of lines(place, `/skein/v1/watch?${new URLSearchParams({ look: own })}`, signal)) {
-          enqueue({ ...(node === undefined ? (line as object) : tableFields(line)), look: topic });
+        for await (const line of lines(place, `/skein/v1/watch?${new URLSearchParams({ topic: own })}`, signal)) {
+          enqueue({ ...(node === undefined ? (line as object) : tableFields(line)), topic });
           await drained(signal);
         }
       } catch (error) {
         if (signal.aborted) return;
         if (node !== undefined) {
           // A node that is down or runs Docker Engine does not mean that the console lost its connection.
-          send({ look: topic, refused: messageOf(error) });
+          send({ topic, refused: messageOf(error) });
           await sleep(clock, NODE_RETRY_MS, signal).catch(() => {});
           continue;
         }
         const isRefused = error instanceof SkeinError && error.code !== "unavailable";
-        send({ look: topic, [isRefused ? "refused" : "lost"]: messageOf(error) });
+        send({ topic, [isRefused ? "refused" : "lost"]: messageOf(error) });
         if (isRefused) return;
       }
-      if (!signal.aborted) send({ look: topic, lost: "the engine closed the stream" });
+      if (!signal.aborted) send({ topic, lost: "the engine closed the stream" });
       await sleep(clock, RETRY_MS, signal).catch(() => {});
     }
   }
@@ -164,7 +162,6 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
   socket.on("message", (data) => {
     const received = parse(String(data));
     if (!channels) {
-      supportsBatches = received.many === true;
       authenticate(typeof received.session === "string" ? received.session : "", received.about === true);
       return;
     }
@@ -172,7 +169,7 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
       channels.onMessage(received);
       return;
     }
-    const topics = received.looks;
+    const topics = received.topics;
     if (!Array.isArray(topics) || topics.length > MAX_TOPICS || !topics.every((topic) => typeof topic === "string")) {
       socket.close(CLOSE_BAD_MESSAGE, "expected a list of topics");
       return;

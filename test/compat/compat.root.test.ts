@@ -14,8 +14,8 @@ import { labSpec } from "../../src/lab/spec.ts";
 import { ensureDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { tcpListenerIn } from "../support/listener.ts";
-import { eventually } from "../support/wait.ts";
 import { longOnly } from "../support/long-form.ts";
+import { eventually } from "../support/wait.ts";
 import {
   build,
   FIXTURES,
@@ -37,6 +37,9 @@ const manifestOf = async (archive: string) =>
 const manifests = await Promise.all(archives.map(manifestOf));
 /** The integration tier opens the oldest data and that of the previous release. */
 const shortForm = ["format-1.tar.zst", "release-0.4.0.tar.zst"];
+/** The changelog names the replacement of each. */
+const removedAliases =
+  /^field ports\S* \[\]\.door\b|^metric skein_(connections|connections_limit|connection_tables_full|dns_questions_total) /;
 /** Listing them starts the CLI once for each command. */
 let listedCommands: string[] | undefined;
 
@@ -148,7 +151,7 @@ for (const [index, manifest] of manifests.entries()) {
       let missing: string[] = [];
       const isComplete = async () => {
         const now = new Set([...commands, ...(await served(lab))]);
-        missing = manifest.interfaces.filter((name) => !now.has(name));
+        missing = manifest.interfaces.filter((name) => !now.has(name) && !removedAliases.test(name));
         return missing.length === 0;
       };
       await lab.try("manager", "start", "client");

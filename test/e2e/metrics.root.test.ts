@@ -66,7 +66,7 @@ test("both nodes report accurate swarm metrics", async () => {
     await expect(host, 'skein_gossip_members{state="alive"}', (value) => value === 2);
     await expect(host, 'skein_balancer_backends{service="web",network="net",state="serving"}', (value) => value === 2);
   }
-  await expect("two", "skein_dns_questions_total", (value) => value >= 3);
+  await expect("two", "skein_dns_queries_total", (value) => value >= 3);
   await expect("two", "skein_convergence_seconds_count", (value) => value >= 1);
   await expect("two", 'engine_daemon_container_states_containers{state="running"}', (value) => value === 2);
 });

@@ -86,7 +86,7 @@ test("the console serves its page, queries and live data, and exits on a signal"
   const received: string[] = [];
   live.addEventListener("message", ({ data }) => received.push(data));
   await once(live, "open");
-  for (const message of [{ session }, { looks: ["nodes"] }]) live.send(JSON.stringify(message));
+  for (const message of [{ session }, { topics: ["nodes"] }]) live.send(JSON.stringify(message));
   await eventually("the nodes arrive", () => received.join().includes("worker-1"));
   child.kill();
   assert.deepEqual(await once(child, "exit"), [0, null]);

@@ -59,7 +59,7 @@ export async function pullToManager(target: EngineAddress, clients: DockerClient
   const args = ["pull", ...(platform ? [`--platform=${platform}`] : []), "--", name];
   const { stdout } = await clients.run(args, { env, showsProgress: true });
   if (name.includes("@")) return name;
-  // Managers up to 0.5 ignore the header, and the docker command sends it only since 27.1.
+  // The docker command sends the header only since 27.1.
   if (before && before.Id !== (await findManagerImage(target, name))?.Id)
     await tagManagerImage(target, before.Id, name);
   const digest = /^Digest: (sha256:\w+)/m.exec(stdout)?.[1];

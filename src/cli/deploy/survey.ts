@@ -3,8 +3,8 @@
  * containers that Compose has created on any node.
  */
 import { Semaphore } from "../../base/async.ts";
-import { call, type EngineAddress, EngineRefusal, engineRequest } from "../../base/engine-client.ts";
-import { messageOf, unavailable } from "../../base/errors.ts";
+import { call, type EngineAddress, engineRequest } from "../../base/engine-client.ts";
+import { messageOf } from "../../base/errors.ts";
 import { anything, bool, type Decoder, dict, int, list, str, struct } from "../../base/go-json.ts";
 import { type PathSummary, summarizePath } from "../../base/storage/path-summary.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
@@ -63,16 +63,11 @@ export async function summarizeOnNode(
   target: EngineAddress,
   paths: readonly { path: string; withFiles?: boolean }[],
 ): Promise<readonly PathSummary[]> {
-  try {
-    const response = await call(target, { method: "POST", path: "/skein/v1/paths/summaries", body: { paths } });
-    return struct({ summaries: list(pathSummary) })(response, "").summaries;
-  } catch (error) {
-    const isOlder = error instanceof EngineRefusal && error.code === "notFound";
-    throw isOlder ? unavailable("the node runs an earlier version of Skein") : error;
-  }
+  const response = await call(target, { method: "POST", path: "/skein/v1/paths/summaries", body: { paths } });
+  return struct({ summaries: list(pathSummary) })(response, "").summaries;
 }
 
-/** Only a definite response counts, so the client of an earlier manager's socket remains a local one. */
+/** Only a definite response counts. */
 async function lacksDirectory(target: EngineAddress, path: string): Promise<boolean> {
   const [found] = await summarizeOnNode(target, [{ path }]).catch(() => []);
   return found !== undefined && found.identity !== (await summarizePath(path, false)).identity;

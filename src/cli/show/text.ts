@@ -1,12 +1,13 @@
 /** Renders the engine's views as text. All functions are pure; `now` is in milliseconds since the epoch. */
-import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../diagnostics/inspect/types.ts";
-import type { NetworkInfo, RefusedTunnels } from "../../network/inspect/types.ts";
-import { fields, indent, section, table } from "./table.ts";
+
 import { count } from "../../base/text.ts";
-import { slotsText } from "./slots.ts";
 import { ago } from "../../base/time/duration.ts";
+import type { NamedGossip, PortView, ServiceView, ShownNetwork, StatusView } from "../../diagnostics/inspect/types.ts";
 import { serviceCountsText } from "../../diagnostics/rows/degraded.ts";
+import type { NetworkInfo, RefusedTunnels } from "../../network/inspect/types.ts";
 import { findingsText } from "../findings-text.ts";
+import { slotsText } from "./slots.ts";
+import { fields, indent, section, table } from "./table.ts";
 
 const short = (id: string) => id.slice(0, 12);
 const percent = (share: number) => `${Math.round(share * 100)} %`;
@@ -67,9 +68,7 @@ export function statusText(status: StatusView, now: number): string {
   ].join("");
 }
 
-function problemsText({ findings, problems, warnings }: StatusView): string {
-  if (!findings)
-    return warnings.length > 0 ? `warnings\n${warnings.map((text) => `  ${text}\n`).join("")}` : "no warnings\n";
+function problemsText({ findings, problems }: StatusView): string {
   const notes = problems.flatMap(({ level, text }) => (level === "info" ? `Note: ${text}\n` : []));
   return [findingsText(findings), notes.join("")].filter(Boolean).join("\n");
 }
@@ -344,16 +343,16 @@ export function onePortText(port: PortView): string {
       ["proxy", port.proxy ? "tasks receive the client address through the PROXY protocol" : undefined],
     ]),
     "\npath\n",
-    ...(port.door.leg
+    ...(port.entry.ingressVeth
       ? [
-          `  host          DNAT to ${oneOf}, out of ${port.door.leg}\n`,
+          `  host          DNAT to ${oneOf}, out of ${port.entry.ingressVeth}\n`,
           `                (clients on this host's loopback and in its containers: as below, through ingress_sbox)\n`,
         ]
       : []),
-    `  host          DNAT to ${port.door.gateway}, over docker_gwbridge\n`,
+    `  host          DNAT to ${port.entry.gateway}, over docker_gwbridge\n`,
     `  ingress_sbox  DNAT to ${oneOf}${serving.length === 0 ? ": refused" : ""}\n`,
     `  task          port ${port.port} redirected to ${port.target.join(" or ")}\n`,
-    `  reply         ${hidden === 0 ? "through this host; the client address is preserved" : `${hidden} of them see ${port.door.ingress} instead of the client address: their node runs Docker Engine, or the service has skein.mesh=masquerade`}\n`,
+    `  reply         ${hidden === 0 ? "through this host; the client address is preserved" : `${hidden} of them see ${port.entry.ingress} instead of the client address: their node runs Docker Engine, or the service has skein.mesh=masquerade`}\n`,
     section(
       "backends",
       ["TASK", "ADDRESS", "HOST", "STATE", "SHARE", "CLIENT ADDRESS"],

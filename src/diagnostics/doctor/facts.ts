@@ -43,11 +43,8 @@ const counters = z.record(z.string(), z.number());
 
 const hostFacts = z.object({
   kernel: z.string(),
-  /**
-   * The Linux distribution, which determines the installation advice in remedies. Earlier versions omit the field; they
-   * were packaged only for the Debian family.
-   */
-  distribution: z.object({ ids: z.array(z.string()), isContainer: z.boolean() }).optional(),
+  /** The Linux distribution, which determines the installation advice in remedies. */
+  distribution: z.object({ ids: z.array(z.string()), isContainer: z.boolean() }),
   /** Maps each kernel feature to the reason why it is missing, or to "". Absent if the kernel could not be probed. */
   features: z.record(z.string(), z.string()).optional(),
   /** Maps each required package to the reason why it cannot be used, or to "". */

@@ -2,17 +2,17 @@
 import { type LinuxDistribution, moduleSource, packageSource } from "../../base/distribution.ts";
 import { formatSize } from "../../base/size.ts";
 import { count, shown } from "../../base/text.ts";
-import { finding, type FindingSubject } from "../health/findings.ts";
+import { isNearlyFull } from "../health/disk-consumers.ts";
+import { type FindingSubject, finding } from "../health/findings.ts";
 import type { Finding } from "../health/types.ts";
 import type { DoctorFacts, NodeFacts } from "./facts.ts";
 import type { CheckOutcome } from "./types.ts";
-import { isNearlyFull } from "../health/disk-consumers.ts";
 
 type Host = Pick<NodeFacts, "host" | "isManager" | "problems"> & { readonly subject: FindingSubject };
 
 const distributionOf = ({ kernel, distribution }: Host["host"]): LinuxDistribution => ({
   kernel,
-  ...(distribution ?? { ids: ["debian"], isContainer: false }),
+  ...distribution,
 });
 
 /** For each required kernel feature: a description of what needs it, and the kernel module that provides it. */

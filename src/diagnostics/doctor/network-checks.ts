@@ -3,14 +3,14 @@ import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { hostOfAddress } from "../../base/net/host-port.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";
 import { count, shown } from "../../base/text.ts";
-import { aboutHost, finding, type FindingSubject, subjectOf } from "../health/findings.ts";
+import { isLossy, isSevere } from "../../network/trace/protocol.ts";
+import { exchangeEvidence } from "../health/evidence.ts";
+import { aboutHost, type FindingSubject, finding, subjectOf } from "../health/findings.ts";
 import { type BrokenLink, endsOf, groupLinks } from "../health/links.ts";
 import { pathFindings } from "../health/path-findings.ts";
 import type { Finding } from "../health/types.ts";
 import type { DoctorFacts } from "./facts.ts";
 import type { CheckOutcome } from "./types.ts";
-import { exchangeEvidence } from "../health/evidence.ts";
-import { isLossy, isSevere } from "../../network/trace/protocol.ts";
 
 /**
  * Returns a function that looks up a host by its address. `isDown` marks a node that the managers know to be down. Such
@@ -125,7 +125,7 @@ export function checkGossip(facts: DoctorFacts): CheckOutcome {
       })),
     )
     .filter(({ host, address }) => !host.isDown && !doubtful.has(address));
-  // Docker nodes and older Skein nodes do not test their advertised address. A wrong address shows up here instead, as
+  // Docker nodes do not test their advertised address. A wrong address shows up here instead, as
   // an unreachable peer that matches no node.
   const strays = all.filter(({ host, tcp, udp }) => facts.swarm && !host.subject.about && tcp !== "accepted" && !udp);
   const probes = all.filter((probe) => !strays.includes(probe));

@@ -37,6 +37,6 @@ export interface SuggestedService {
   readonly labels: Readonly<Record<string, string>>;
   /** Lists the observed flows that the labels do not allow, and the directions that were not recorded. */
   readonly notes: readonly string[];
-  /** Assumptions behind the labels that the recording could not confirm. Earlier versions omit this field. */
-  readonly caveats?: readonly string[];
+  /** Assumptions behind the labels that the recording could not confirm. */
+  readonly caveats: readonly string[];
 }

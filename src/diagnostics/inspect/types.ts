@@ -65,8 +65,8 @@ export interface StatusView {
   readonly refusedTunnels?: RefusedTunnels;
   /** On managers only. */
   readonly services?: ServiceCounts;
-  /** The current findings, with causes before their effects. Absent before version 0.5. */
-  readonly findings?: readonly Finding[];
+  /** The current findings, with causes before their effects. */
+  readonly findings: readonly Finding[];
   /** Problems that need attention, as messages. */
   readonly warnings: readonly string[];
   /** The warnings that concern only this host, with their severity and remedy. */

@@ -1,6 +1,6 @@
 /** Network metrics: gossip, convergence, drift repairs, path MTU, conntrack, load balancers and DNS. */
 import { dropReasons, type NetworkController } from "../../network/types.ts";
-import { byLabel, counter, gauge, type MetricFamily, withAlias } from "./text.ts";
+import { byLabel, counter, gauge, type MetricFamily } from "./text.ts";
 
 const count = <T>(items: readonly T[], by: (item: T) => string, known: readonly string[]): Map<string, number> => {
   const counts = new Map(known.map((word) => [word, 0]));
@@ -114,29 +114,20 @@ export function networkMetrics(network: NetworkController): MetricFamily[] {
       "host",
       paths.map(({ host, expected }) => [host, expected] as const),
     ),
-    ...withAlias(
-      byLabel(
-        "gauge",
-        "skein_conntrack_entries",
-        "Number of entries in each conntrack table.",
-        "table",
-        tables.length > 0 ? entries : [],
-      ),
-      "skein_connections",
+    byLabel(
+      "gauge",
+      "skein_conntrack_entries",
+      "Number of entries in each conntrack table.",
+      "table",
+      tables.length > 0 ? entries : [],
     ),
     ...(tables[0]
-      ? withAlias(
-          gauge("skein_conntrack_entries_limit", "Maximum number of entries in a conntrack table.", tables[0].max),
-          "skein_connections_limit",
-        )
+      ? [gauge("skein_conntrack_entries_limit", "Maximum number of entries in a conntrack table.", tables[0].max)]
       : []),
-    ...withAlias(
-      gauge(
-        "skein_conntrack_tables_full",
-        "Number of conntrack tables that are full.",
-        network.fullConnectionTables().length,
-      ),
-      "skein_connection_tables_full",
+    gauge(
+      "skein_conntrack_tables_full",
+      "Number of conntrack tables that are full.",
+      network.fullConnectionTables().length,
     ),
     {
       name: "skein_balancer_backends",
@@ -144,10 +135,7 @@ export function networkMetrics(network: NetworkController): MetricFamily[] {
       type: "gauge",
       samples: [...perBackend("serving"), ...perBackend("draining")],
     },
-    ...withAlias(
-      counter("skein_dns_queries_total", "Number of DNS queries from containers.", dns.queries),
-      "skein_dns_questions_total",
-    ),
+    counter("skein_dns_queries_total", "Number of DNS queries from containers.", dns.queries),
     counter("skein_dns_forwarded_total", "Number of DNS queries forwarded to upstream servers.", dns.forwarded),
     counter("skein_dns_failed_total", "Number of forwarded DNS queries that got no response.", dns.failed),
     gauge("skein_dns_pending", "Number of forwarded DNS queries in flight.", dns.pending),

@@ -72,9 +72,3 @@ export const byLabel = (
   type,
   samples: [...values].map(([key, value]) => ({ labels: { [label]: key }, value })),
 });
-
-/** Exports a family under its earlier name as well, so that existing dashboards and alert rules keep working. */
-export const withAlias = (family: MetricFamily, alias: string): MetricFamily[] => [
-  family,
-  { ...family, name: alias, help: `Alias of ${family.name}.` },
-];

@@ -4,16 +4,15 @@
  */
 import type { ServiceRow } from "./types.ts";
 
-type Judged = Pick<ServiceRow, "mode" | "job" | "running" | "completed" | "wanted"> &
-  Partial<Pick<ServiceRow, "verdict" | "stopped">>;
+type Judged = Pick<ServiceRow, "mode" | "job" | "running" | "completed" | "wanted" | "verdict" | "stopped">;
 
 /**
  * A service is degraded if it lacks tasks or its latest deploy has failed. A job is degraded if its run has failed or
- * cannot be scheduled. `verdict` is optional because older engines do not send it.
+ * cannot be scheduled.
  */
 export function isDegraded({ mode, job, running, completed, wanted, verdict, stopped }: Judged): boolean {
   if (stopped) return false;
-  if (verdict?.state === "failed") return true;
+  if (verdict.state === "failed") return true;
   if (!mode.endsWith("job")) return running + completed < wanted;
   return job?.last?.state === "failed" || ["unschedulable", "retrying"].includes(job?.active?.state ?? "");
 }
@@ -24,8 +23,8 @@ export const isServiceDown = ({ mode, running, completed, wanted }: Judged): boo
 
 export interface ServiceCounts {
   readonly well: number;
-  /** How many of the others run no task. Older engines do not send it. */
-  readonly down?: number;
+  /** How many of the others run no task. */
+  readonly down: number;
   readonly total: number;
 }
 
@@ -36,7 +35,7 @@ export const countServices = (services: readonly Judged[]): ServiceCounts => ({
 });
 
 /** The counts of the unhealthy services, such as "1 down" and "2 degraded". */
-export const troubleCounts = ({ well, down = 0, total }: ServiceCounts): string[] => [
+export const troubleCounts = ({ well, down, total }: ServiceCounts): string[] => [
   ...(down > 0 ? [`${down} down`] : []),
   ...(total - well > down ? [`${total - well - down} degraded`] : []),
 ];

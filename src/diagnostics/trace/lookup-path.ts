@@ -16,7 +16,6 @@ export async function traceLookup(
   scope: TraceScope,
   source: TraceSource,
   { silentServer }: SourcePlan,
-  name: string,
 ): Promise<{ readonly steps: TraceStep[]; readonly verdict?: TraceVerdict }> {
   if (!silentServer) return { steps: [] };
   const { node } = source;
@@ -34,6 +33,6 @@ export async function traceLookup(
   if (verdict.status !== "broken" || verdict.cause === "policy") return { steps: [] };
   const steps = observedSteps(path);
   if (!isObserved && !routeFault(path, trail)) return { steps };
-  const sentence = `The lookup of ${silentServer.name ?? name} at DNS server ${server.host} fails. ${verdict.sentence}`;
+  const sentence = `The lookup of ${silentServer.name} at DNS server ${server.host} fails. ${verdict.sentence}`;
   return { steps, verdict: { ...verdict, sentence } };
 }

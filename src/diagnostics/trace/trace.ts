@@ -2,30 +2,30 @@
  * `skein trace`: finds the source, resolves the destination, has the hosts send and watch probes, and diagnoses the
  * result. Start reading here.
  */
-import { invalid, SkeinError, unavailable, notFound } from "../../base/errors.ts";
+import { invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { isLoopback } from "../../base/net/address.ts";
 import type { PolicyVerdict } from "../../base/policy/verdict.ts";
 import { timeLimit } from "../../base/time/clock.ts";
-import { HOST_PLACE, type SourcePlan, type PlannedWay } from "../../network/trace/protocol.ts";
-import { checkPolicy, resolverFor, type ResolvedTarget } from "../../swarm/policy/check.ts";
-import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../../engine/context.ts";
+import { HOST_PLACE, type PlannedWay, type SourcePlan } from "../../network/trace/protocol.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
+import { checkPolicy, type ResolvedTarget, resolverFor } from "../../swarm/policy/check.ts";
+import type { ControlApi } from "../../swarm/types.ts";
 import { localAgent, serveStep, type TraceNode, TraceNodes, whyFailed } from "./agents.ts";
 import { parseTraceDestination, portLabel, type TraceDestination } from "./destination.ts";
 import { policyRefusal } from "./diagnose.ts";
 import { listOf } from "./listeners.ts";
+import { traceLookup } from "./lookup-path.ts";
+import { withNameExplained } from "./misleading-name.ts";
 import { probeRoute } from "./probes.ts";
 import { entryAt, findEntry, otherEntries, throughNode } from "./published.ts";
-import { type DeadEnd, directRoute, planTo, planFrom } from "./route.ts";
+import { type DeadEnd, directRoute, planFrom, planTo } from "./route.ts";
 import type { TraceScope, TraceSource } from "./scope.ts";
+import { sharedName } from "./shared-name.ts";
 import { findSources, nodeNamed } from "./sources.ts";
 import { severityOf, summarizeTrace } from "./summary.ts";
 import { broken, notProbed, type Trace, type Tracer } from "./types.ts";
 import { explainName } from "./unresolved.ts";
-import { sharedName } from "./shared-name.ts";
-import { traceLookup } from "./lookup-path.ts";
-import { withNameExplained } from "./misleading-name.ts";
 
 /** The time limit of a whole trace, which must be shorter than the timeout of Skein's own clients. */
 const TIMEOUT_MS = 28_000;
@@ -177,7 +177,7 @@ async function traceFrom(scope: Scope, source: TraceSource, to: TraceDestination
     const policy = isOutsideName ? policyOf(scope, source, to, []) : undefined;
     const refusal = policyRefusal({ policy });
     if (refusal || verdict.cause !== "dns") return ended({ steps, verdict: refusal ?? verdict });
-    const lookup = await traceLookup(scope, source, plan, to.host).catch(() => undefined);
+    const lookup = await traceLookup(scope, source, plan).catch(() => undefined);
     return ended({ steps: [...steps, ...(lookup?.steps ?? [])], verdict: lookup?.verdict ?? verdict });
   }
   if (plan.lookup === "silent") {

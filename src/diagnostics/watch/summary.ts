@@ -1,13 +1,13 @@
-/** The summary topic (`now`): one row with the overall status, and one row for each finding. */
+/** The summary topic: one row with the overall status, and one row for each finding. */
 import type { EngineContext } from "../../engine/context.ts";
-import type { Finding, HostProblem } from "../health/types.ts";
 import { VERSION } from "../../engine/version.ts";
+import { currentFindings } from "../health/health.ts";
+import type { Finding, HostProblem } from "../health/types.ts";
 import { countServices } from "../rows/degraded.ts";
+import type { NodeRow, ServiceRow } from "../rows/types.ts";
 import type { RowSource } from "./row-source.ts";
 import { nodesWithoutTaskCounts, type Swarm, sourceOf } from "./sources.ts";
 import type { Summary } from "./types.ts";
-import type { NodeRow, ServiceRow } from "../rows/types.ts";
-import { currentFindings } from "../health/health.ts";
 
 /** Caches another topic's rows and rebuilds only those that a change has invalidated. */
 class CachedRows<Row> {

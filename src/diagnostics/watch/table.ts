@@ -55,7 +55,7 @@ export class WatchTable {
 
   /** The changes after `since`, or the whole table if they are unknown. Undefined if nothing changed. */
   after(since: number | undefined): WatchLine | undefined {
-    const head = { look: this.#topic, at: this.#at };
+    const head = { topic: this.#topic, at: this.#at };
     if (since === undefined || since < this.#forgotten) {
       return { ...head, all: [...this.#rows.values()].map(({ row }) => row) };
     }

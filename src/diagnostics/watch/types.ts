@@ -5,9 +5,9 @@
  */
 
 import type { Flow, FlowReport } from "../../base/policy/flows.ts";
-import type { NetworkRow, NodeRow, ServiceRow, TaskRow } from "../rows/types.ts";
-import type { Finding } from "../health/types.ts";
 import type { DataDisk } from "../../engine/disk-pressure.ts";
+import type { Finding } from "../health/types.ts";
+import type { NetworkRow, NodeRow, ServiceRow, TaskRow } from "../rows/types.ts";
 
 export interface EngineWatch {
   /**
@@ -18,7 +18,7 @@ export interface EngineWatch {
 }
 
 export interface WatchLine<Row extends { readonly id: string } = { readonly id: string }> {
-  readonly look: string;
+  readonly topic: string;
   /** A sequence number that increases with each line of a topic. */
   readonly at: number;
   /** Replaces the whole table. */
@@ -31,7 +31,7 @@ export interface WatchLine<Row extends { readonly id: string } = { readonly id: 
 
 /** The row type of each topic. `tasks:SERVICE`, `traffic:SERVICE` and `node:NODE` take a name or id. */
 export interface WatchRows {
-  now: Summary | Finding;
+  summary: Summary | Finding;
   services: ServiceRow;
   nodes: NodeRow;
   networks: NetworkRow;
@@ -120,7 +120,7 @@ export interface Summary {
   readonly managers: readonly string[];
   readonly containers: { readonly running: number; readonly total: number };
   /** This and the following fields are present on managers only. */
-  readonly services?: { readonly well: number; readonly down?: number; readonly total: number };
+  readonly services?: { readonly well: number; readonly down: number; readonly total: number };
   readonly tasks?: { readonly running: number; readonly wanted: number };
   readonly nodes?: { readonly ready: number; readonly total: number };
 }

@@ -4,22 +4,22 @@
  * every few seconds.
  */
 import { deferred, Emitter } from "../../base/async.ts";
-import { sleep } from "../../base/time/clock.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
-import type { SwarmNode } from "../../swarm/types.ts";
+import { sleep } from "../../base/time/clock.ts";
 import type { EngineContext } from "../../engine/context.ts";
-import type { HostProblem } from "../health/types.ts";
+import { controlIfAny } from "../../swarm/optional-control.ts";
+import type { SwarmNode } from "../../swarm/types.ts";
+import type { FlowLog } from "../flows/types.ts";
 import { problem } from "../health/findings.ts";
 import { hostProblems } from "../health/host-problems.ts";
-import type { FlowLog } from "../flows/types.ts";
-import { controlIfAny } from "../../swarm/optional-control.ts";
+import type { HostProblem } from "../health/types.ts";
 import { flowsSource } from "./flows.ts";
-import { TaskIndex } from "./task-index.ts";
-import { summarySource } from "./summary.ts";
-import type { RowSource } from "./row-source.ts";
 import { RowCache } from "./row-cache.ts";
-import { type Swarm, sourceOf, nothing } from "./sources.ts";
+import type { RowSource } from "./row-source.ts";
+import { nothing, type Swarm, sourceOf } from "./sources.ts";
+import { summarySource } from "./summary.ts";
 import { WatchTable } from "./table.ts";
+import { TaskIndex } from "./task-index.ts";
 import type { EngineWatch, WatchLine } from "./types.ts";
 
 /** Changes within this interval are sent as one line. */
@@ -138,7 +138,7 @@ export class WatchHub implements EngineWatch {
       this.#live.set(topic, entry);
       refresh(entry);
       entry.stop =
-        topic === "now"
+        topic === "summary"
           ? this.#ctx.clock.after(FIRST_WARNINGS_MS, () => void this.#pollWarnings())
           : this.#sample(entry);
       return entry;
@@ -176,7 +176,7 @@ export class WatchHub implements EngineWatch {
 
   #source(topic: string): RowSource {
     if (this.#flows && /^flows(?::.|$)/.test(topic)) return flowsSource(this.#flows, topic.slice("flows:".length));
-    return topic === "now"
+    return topic === "summary"
       ? summarySource(this.#swarm, this.#ctx, () => this.#warnings)
       : sourceOf(topic, this.#swarm, this.#ctx);
   }
@@ -240,12 +240,12 @@ export class WatchHub implements EngineWatch {
         this.#mark(entry, undefined);
       }
     }
-    const now = this.#live.get("now");
-    if (now) this.#mark(now, undefined);
+    const summary = this.#live.get("summary");
+    if (summary) this.#mark(summary, undefined);
   }
 
   async #pollWarnings(): Promise<void> {
-    if (this.#isPolling || !this.#live.has("now")) return;
+    if (this.#isPolling || !this.#live.has("summary")) return;
     this.#isPolling = true;
     try {
       this.#warnings = await hostProblems(this.#ctx);
@@ -254,8 +254,8 @@ export class WatchHub implements EngineWatch {
     } finally {
       this.#isPolling = false;
     }
-    const now = this.#live.get("now");
-    if (now) this.#mark(now, undefined);
+    const summary = this.#live.get("summary");
+    if (summary) this.#mark(summary, undefined);
   }
 
   #mark(entry: Live, ids: readonly string[] | undefined): void {

@@ -99,7 +99,7 @@ export class Refuter {
       return false;
     }
     this.#left--;
-    counters.add("setRight");
+    counters.add("refuted");
     return true;
   }
 }

@@ -15,8 +15,6 @@ export function gossipView(
   const stats = gossip?.stats() ?? {};
   const members = gossip?.members() ?? [];
   const { health = 0, ...counted } = stats;
-  // The API reports this counter under two names. `setRight` is the older one.
-  if (counted.setRight !== undefined) counted.refuted = counted.setRight;
   return {
     name: gossip?.name,
     address: cluster.advertiseAddress,

@@ -125,7 +125,6 @@ export function meshInfos(
       services: [...new Set(all.map(({ service }) => service?.name ?? ""))],
       target: [...new Set(announced.map(({ targetPort }) => targetPort))],
       entry: { ...sandbox, ingressVeth },
-      door: { ...sandbox, leg: ingressVeth },
       backends: backends(counting, suspended).map((backend) => ({
         ...backend,
         share: asked.has(backend.address) ? share : 0,

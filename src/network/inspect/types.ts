@@ -3,8 +3,8 @@
  * unchanged, so field names and meanings must stay stable.
  */
 import type { Histogram } from "../../base/collections/histogram.ts";
-import type { ForeignTranslation, TcpExchange } from "../trace/protocol.ts";
 import type { DriverName } from "../driver-names.ts";
+import type { ForeignTranslation, TcpExchange } from "../trace/protocol.ts";
 
 export interface NetworkView {
   readonly differences: () => Promise<NamespaceDifferences[]>;
@@ -369,8 +369,6 @@ export type PortInfo =
        * host's ingress veth ("" if external clients do not use it).
        */
       readonly entry: { readonly gateway: string; readonly ingress: string; readonly ingressVeth: string };
-      /** The same as `entry`, under the names that older clients read. */
-      readonly door: { readonly gateway: string; readonly ingress: string; readonly leg: string };
       readonly backends: readonly (BackendView & { readonly keepsClientAddress: boolean })[];
     }
   | {

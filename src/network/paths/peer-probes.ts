@@ -1,5 +1,5 @@
 /**
- * The probes for which a node needs another's help, which it asks for over gossip. Docker nodes and older Skein nodes
+ * The probes for which a node needs another's help, which it asks for over gossip. Docker nodes
  * do not respond, so there is no result for them.
  */
 import { randomInt } from "node:crypto";
@@ -14,8 +14,8 @@ import { currentNetNs } from "../../kernel/netns.ts";
 import { listeningSocketIn, tcpConnectIn } from "../../kernel/sockets/socket.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
-import { MAX_TOKEN, type TcpExchange } from "../trace/protocol.ts";
 import { sendProbe } from "../probes/sender.ts";
+import { MAX_TOKEN, type TcpExchange } from "../trace/protocol.ts";
 import type { PathTarget } from "./targets.ts";
 
 const RESEND_MS = 250;

@@ -24,7 +24,7 @@ export interface PathTarget {
   readonly host: string;
   /** One of these is the peer's load balancer endpoint. */
   readonly endpoints: readonly { readonly address: string; readonly mac: string }[];
-  /** The peer reports what it receives (`direction.ts`). Docker nodes and older Skein nodes do not. */
+  /** The peer reports what it receives (`direction.ts`). Docker nodes do not. */
   readonly cooperates: boolean;
 }
 

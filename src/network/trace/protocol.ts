@@ -106,9 +106,9 @@ const planResponse = struct({
   failure: str,
   /**
    * The first DNS server that did not respond, whether it is queried from the host's namespace, and the name that it was
-   * asked for, with any search domain. Nodes before 0.6.0 send no name.
+   * asked for, with any search domain.
    */
-  silentServer: optional(struct({ address: ip, isFromHost: bool, name: optional(str) })),
+  silentServer: optional(struct({ address: ip, isFromHost: bool, name: str })),
   /** The service or container that has the name, if the source's /etc/hosts gives it an address too. */
   hiddenByHostsFile: str,
   /** The source has only internal networks, so its lookups are not forwarded. */
@@ -209,7 +209,7 @@ const sighting = struct({
   place: str,
   outgoing: bool,
   device: str,
-  /** The packet's source address. Older versions do not report it, which yields "". */
+  /** The packet's source address. */
   source: str,
   /** The packet's destination. */
   address: str,

@@ -1,4 +1,4 @@
-/** `GET /skein/v1/watch` accepts the parameters `topic` and `look`, and each line has both fields. */
+/** `GET /skein/v1/watch` names the topic in each line. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
@@ -6,11 +6,11 @@ import { test } from "node:test";
 import { Router } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
 import { watchRoutes } from "../../../src/api/watch.ts";
-import { nullLogger } from "../../../src/base/log.ts";
 import { lines } from "../../../src/base/engine-client.ts";
+import { nullLogger } from "../../../src/base/log.ts";
 import { testHost } from "../engine/fakes.ts";
 
-test("topic and look select the same tables, and summary is an alias of now", async (t) => {
+test("each line names its topic", async (t) => {
   await using host = await testHost();
   const router = new Router().add(watchRoutes(host.engine, host.diagnostics));
   const server = createHttpServer({ router, log: nullLogger, headers: () => ({}) });
@@ -18,16 +18,11 @@ test("topic and look select the same tables, and summary is an alias of now", as
   t.after(() => server.close());
   const { port } = server.address() as AddressInfo;
   const target = { kind: "tcp", host: "127.0.0.1", port, certs: undefined } as const;
-  for (const [query, expected] of [
-    ["topic=summary", { topic: "summary", look: "now" }],
-    ["look=now", { topic: "summary", look: "now" }],
-    ["look=summary", { topic: "summary", look: "now" }],
-    ["topic=containers", { topic: "containers", look: "containers" }],
-  ] as const) {
+  for (const expected of ["summary", "containers"]) {
     const stop = new AbortController();
-    const stream = lines(target, `/skein/v1/watch?${query}`, stop.signal);
-    const { topic, look } = (await stream.next()).value as Record<string, unknown>;
+    const stream = lines(target, `/skein/v1/watch?topic=${expected}`, stop.signal);
+    const { topic } = (await stream.next()).value as Record<string, unknown>;
     stop.abort();
-    assert.deepEqual({ topic, look }, expected, query);
+    assert.equal(topic, expected);
   }
 });

@@ -8,14 +8,14 @@ import { json } from "../../../src/api/http/reply.ts";
 import { Router, route } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
 import { listenTls } from "../../../src/api/http/tls.ts";
+import { engineRequest, targetOf } from "../../../src/base/engine-client.ts";
 import { nullLogger } from "../../../src/base/log.ts";
+import { ago } from "../../../src/base/time/duration.ts";
 import { fields, table } from "../../../src/cli/show/table.ts";
 import { networkText, onePortText, serviceText, statusText } from "../../../src/cli/show/text.ts";
-import { engineRequest, targetOf } from "../../../src/base/engine-client.ts";
 import type { StatusView } from "../../../src/diagnostics/inspect/types.ts";
 import type { NetworkInfo } from "../../../src/network/inspect/types.ts";
 import { writeCertificates } from "../../support/certificates.ts";
-import { ago } from "../../../src/base/time/duration.ts";
 
 test("the engine's address is resolved as by docker", () => {
   assert.deepEqual(targetOf(undefined, {}), { kind: "unix", path: "/run/skein/docker.sock" });
@@ -110,6 +110,7 @@ test("columns fit their content; fields without a value are left out", () => {
 });
 
 const status: StatusView = {
+  findings: [],
   host: {
     name: "manager",
     version: "0.1.0",
@@ -143,7 +144,7 @@ const status: StatusView = {
   kernel: { namespaces: 6, differences: [], repairs: { total: 2, byKind: { fdb: 2 } } },
   paths: [],
   problems: [],
-  warnings: ["192.0.2.3 does not answer gossip: its tasks get no new connections from here"],
+  warnings: [],
 };
 
 test("the summary", () => {
@@ -163,8 +164,7 @@ nodes
   HOSTNAME  ADDRESS    ROLE    STATE  AVAILABILITY  ENGINE  ID
   manager   192.0.2.1  leader  ready  active        0.1.0   abcdefghijkl
 
-warnings
-  192.0.2.3 does not answer gossip: its tasks get no new connections from here
+No findings.
 `,
   );
 });
@@ -243,7 +243,6 @@ test("a service that only the managers know; a mesh port without backends", () =
     services: ["web"],
     target: [80],
     entry: { gateway: "172.18.0.2", ingress: "10.0.0.2", ingressVeth: "" },
-    door: { gateway: "172.18.0.2", ingress: "10.0.0.2", leg: "" },
     backends: [],
     names: {},
   });

@@ -46,14 +46,14 @@ function openTab(t: TestContext, path: string) {
 }
 
 test("a node's live data reaches only its own topic, and cannot end the console", async (t) => {
-  const forged = JSON.stringify({ at: 1, all: [], channel: "terminal", about: {}, lines: [{ look: "services" }] });
+  const forged = JSON.stringify({ at: 1, all: [], channel: "terminal", about: {}, lines: [{ topic: "services" }] });
   const unserializable = '{"set":[{"labels":{"a":{"toString":1}}}]}';
   const path = await serveNode(t, () => `${forged}\n${"{}\n".repeat(9)}${unserializable}\n`);
   const { socket, sent, clock } = openTab(t, path);
-  socket.emit("message", '{"looks":["load@worker"]}');
+  socket.emit("message", '{"topics":["load@worker"]}');
   const [last] = await once(socket, "ended");
   clock.advance(500);
-  assert.deepEqual(sent[0], { at: 1, all: [], look: "load@worker" });
+  assert.deepEqual(sent[0], { at: 1, all: [], topic: "load@worker" });
   assert.ok(last.refused);
 });
 
@@ -62,7 +62,7 @@ test("a tab that sends without reading is disconnected", (t) => {
   for (const unread of [2 << 20, 33 << 20]) {
     assert.equal(socket.terminate.mock.callCount(), 0);
     socket.bufferedAmount = unread;
-    socket.emit("message", '{"looks":[]}');
+    socket.emit("message", '{"topics":[]}');
     socket.emit("ping");
   }
   assert.equal(socket.terminate.mock.callCount(), 2);

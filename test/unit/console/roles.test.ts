@@ -145,7 +145,7 @@ test("no response, error or event shows a hidden value to a lesser role", async 
       const { text } = await requestAs(role, path, method === "POST" ? { act: "rollback" } : undefined);
       assert.equal(/.{0,80}canary.{0,20}/.exec(text)?.[0], undefined, `${role}: ${path}`);
     }
-    const rows = await firstMessageAs(role, { looks: ["nodes"] });
+    const rows = await firstMessageAs(role, { topics: ["nodes"] });
     assert.doesNotMatch(rows, /canary/);
     assert.match(rows, /failed to mount local volume: permission denied/);
   }

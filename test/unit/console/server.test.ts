@@ -8,11 +8,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Readable, type Writable } from "node:stream";
 import { after, before, test } from "node:test";
+import { consoleRoute, pageJson } from "../../../src/console/routes.ts";
 import { SessionTokens } from "../../../src/console/session-tokens.ts";
-import { pageJson, consoleRoute } from "../../../src/console/routes.ts";
 import { type Console, startConsole } from "../../../src/console/single-user.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
-import { eventually, stalledAt, HANG_TIMEOUT_MS, hold } from "../../support/wait.ts";
+import { eventually, HANG_TIMEOUT_MS, hold, stalledAt } from "../../support/wait.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-console-"));
 const files = join(dir, "files");
@@ -44,9 +44,9 @@ before(async () => {
   engine = createServer((incoming, response) => {
     received.push(`${incoming.method} ${incoming.url}`);
     if (incoming.url?.startsWith("/skein/v1/watch")) {
-      response.write('{"look":"now","at":1,"all":[]}\n');
+      response.write('{"topic":"summary","at":1,"all":[]}\n');
       // The topics `nodes` and `networks` get frequent updates.
-      if (!/look=(nodes|networks)/.test(incoming.url)) return;
+      if (!/topic=(nodes|networks)/.test(incoming.url)) return;
       let at = 1;
       const timer = setInterval(() => response.write(`{"at":${++at},"set":[]}\n`), 10);
       response.on("close", () => clearInterval(timer));
@@ -333,9 +333,9 @@ test("a WebSocket must authenticate in its first message, and then receives its 
   const stranger = await talk(JSON.stringify({ session: "x" }));
   assert.equal(await nextEvent(stranger, "close"), 4401);
   const known = await talk(JSON.stringify({ session: await sessionOf(readOnly) }));
-  known.send(JSON.stringify({ looks: ["now"] }));
+  known.send(JSON.stringify({ topics: ["summary"] }));
   const line = await nextEvent(known, "message");
-  assert.deepEqual(JSON.parse(String(line)), { look: "now", at: 1, all: [] });
+  assert.deepEqual(JSON.parse(String(line)), { topic: "summary", at: 1, all: [] });
   received.length = 0;
   known.send(JSON.stringify({ channel: "t", open: "terminal", container: "c" }));
   const refused = await nextEvent(known, "message");
@@ -349,36 +349,29 @@ test("a WebSocket must authenticate in its first message, and then receives its 
   curious.close();
 });
 
-test("updates of several topics are batched, except for older pages", async () => {
+test("updates of several topics are batched", async () => {
   const { WebSocket } = await import("ws");
-  const during = async (first: object) => {
-    const client = new WebSocket(`ws://127.0.0.1:${readOnly.port}/live`, {
-      origin: `http://127.0.0.1:${readOnly.port}`,
-    });
-    await nextEvent(client, "open");
-    client.send(JSON.stringify({ session: await sessionOf(readOnly), ...first }));
-    client.send(JSON.stringify({ looks: ["nodes", "networks"] }));
-    const messages: { look?: string; at?: number; lines?: { look: string; at: number }[] }[] = [];
-    client.on("message", (data) => messages.push(JSON.parse(String(data))));
-    await eventually(
-      "50 updates of each topic",
-      () => messages.flatMap((message) => message.lines ?? [message]).filter(({ at }) => at === 50).length === 2,
-    );
-    client.close();
-    return messages;
-  };
-  const gathered = await during({ many: true });
+  const client = new WebSocket(`ws://127.0.0.1:${readOnly.port}/live`, { origin: `http://127.0.0.1:${readOnly.port}` });
+  await nextEvent(client, "open");
+  client.send(JSON.stringify({ session: await sessionOf(readOnly) }));
+  client.send(JSON.stringify({ topics: ["nodes", "networks"] }));
+  const gathered: { topic?: string; at?: number; lines?: { topic: string; at: number }[] }[] = [];
+  client.on("message", (data) => gathered.push(JSON.parse(String(data))));
+  await eventually(
+    "50 updates of each topic",
+    () => gathered.flatMap((message) => message.lines ?? [message]).filter(({ at }) => at === 50).length === 2,
+  );
+  client.close();
   const lines = gathered.flatMap((message) => message.lines ?? [message]);
-  assert.ok(gathered.some((message) => new Set(message.lines?.map(({ look }) => look)).size === 2));
-  for (const look of ["nodes", "networks"]) {
-    const seen = lines.filter((line) => line.look === look).map(({ at }) => at ?? 0);
+  assert.ok(gathered.some((message) => new Set(message.lines?.map(({ topic }) => topic)).size === 2));
+  for (const topic of ["nodes", "networks"]) {
+    const seen = lines.filter((line) => line.topic === topic).map(({ at }) => at ?? 0);
     assert.ok(seen.length >= 50, "nothing is left out");
     assert.deepEqual(
       seen,
       Array.from(seen, (_, n) => n + 1),
     );
   }
-  assert.ok((await during({})).every(({ look }) => look !== undefined));
 });
 
 test("terminals and logs apply backpressure without loss, and a new tab is not blocked by a stalled one", async () => {

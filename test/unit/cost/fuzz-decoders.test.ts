@@ -8,15 +8,20 @@ import { NodeSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeDescriptionSchema, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { nodeToJson } from "../../../src/api/swarm/convert/node.ts";
 import { taskToJson } from "../../../src/api/swarm/convert/task.ts";
+import { anything, list, str } from "../../../src/base/go-json.ts";
 import { hostPlatform } from "../../../src/base/platform.ts";
+import { parseIfMatching } from "../../../src/base/untrusted-schema.ts";
 import { parseDockerfile } from "../../../src/builder/dockerfile/parse.ts";
 import { draftOf } from "../../../src/builder/plan/image-config.ts";
 import { planBuild } from "../../../src/builder/plan/plan.ts";
 import { OutputCutter } from "../../../src/console/container-logs.ts";
+import { type NodeFacts, nodeFacts } from "../../../src/diagnostics/doctor/facts.ts";
+import { reportOf } from "../../../src/diagnostics/doctor/report.ts";
 import { nodeReport } from "../../../src/diagnostics/flows/schema.ts";
 import { opening, Wire } from "../../../src/engine/swarm/images/wire.ts";
 import { readLine, volumeOpening } from "../../../src/engine/swarm/volumes/handshake.ts";
 import { resolveQuery } from "../../../src/network/dns/resolver/answer.ts";
+import { traceSteps } from "../../../src/network/trace/protocol.ts";
 import { openArchive } from "../../../src/runtime/images/archive.ts";
 import { parseConfig, parseIndex, parseManifest } from "../../../src/runtime/images/manifest.ts";
 import { parseChallenge } from "../../../src/runtime/registry/auth-challenge.ts";
@@ -26,11 +31,6 @@ import { roundCount } from "../../support/long-form.ts";
 import { paxHeader, paxRecord, tarBlock } from "../../support/tar-blocks.ts";
 import type { Target } from "../gossip/fuzz-targets.ts";
 import { fuzzDecoders } from "../gossip/fuzzer.ts";
-import { anything, list, str } from "../../../src/base/go-json.ts";
-import { parseIfMatching } from "../../../src/base/untrusted-schema.ts";
-import { type NodeFacts, nodeFacts } from "../../../src/diagnostics/doctor/facts.ts";
-import { reportOf } from "../../../src/diagnostics/doctor/report.ts";
-import { traceSteps } from "../../../src/network/trace/protocol.ts";
 
 const jsonLine = (value: unknown) => Buffer.from(`${JSON.stringify(value)}\n`);
 const digest = `sha256:${"a".repeat(64)}`;
@@ -84,7 +84,7 @@ const doctorFacts = (figure: number): NodeFacts => ({
   version: "0.4.0",
   receivedAt: figure,
   sentAt: figure,
-  host: { kernel: "6.1", packages: { rsync: "" } },
+  host: { kernel: "6.1", distribution: { ids: ["debian"], isContainer: false }, packages: { rsync: "" } },
   isManager: false,
   address: "192.0.2.2",
   certificate: { notBefore: figure, notAfter: figure },

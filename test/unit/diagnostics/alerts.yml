@@ -14,8 +14,8 @@ tests:
       - { series: 'skein_tasks_missing{instance="one"}', values: "0 3 1 0 0 2 0x54" }
       - { series: 'skein_containers_restarting{instance="one"}', values: "0x60" }
       - { series: 'skein_containers_unhealthy{instance="one"}', values: "0x60" }
-      - { series: 'skein_connections{instance="one",table="host"}', values: "700x60" }
-      - { series: 'skein_connections_limit{instance="one"}', values: "1000x60" }
+      - { series: 'skein_conntrack_entries{instance="one",table="host"}', values: "700x60" }
+      - { series: 'skein_conntrack_entries_limit{instance="one"}', values: "1000x60" }
       - { series: 'skein_path_mtu_bytes{instance="one",host="192.0.2.12"}', values: "1500x60" }
       - { series: 'skein_path_mtu_expected_bytes{instance="one",host="192.0.2.12"}', values: "1500x60" }
       - { series: 'swarm_manager_nodes{instance="one",state="ready"}', values: "3 3 3 2x57" }
@@ -53,8 +53,8 @@ tests:
       - { series: 'skein_tasks_missing{instance="one"}', values: "3x60" }
       - { series: 'skein_containers_restarting{instance="one"}', values: "0x60" }
       - { series: 'skein_containers_unhealthy{instance="one"}', values: "1x60" }
-      - { series: 'skein_connections{instance="one",table="host"}', values: "900x60" }
-      - { series: 'skein_connections_limit{instance="one"}', values: "1000x60" }
+      - { series: 'skein_conntrack_entries{instance="one",table="host"}', values: "900x60" }
+      - { series: 'skein_conntrack_entries_limit{instance="one"}', values: "1000x60" }
       - { series: 'skein_path_mtu_bytes{instance="one",host="192.0.2.12"}', values: "1400x60" }
       - { series: 'skein_data_path_blocked{instance="one",host="192.0.2.12"}', values: "1x60" }
       - { series: 'skein_path_mtu_expected_bytes{instance="one",host="192.0.2.12"}', values: "1500x60" }

@@ -23,6 +23,7 @@ const DAY = 86_400_000;
 const NOW = 1_000 * DAY;
 const names = ["a", "b", "c"];
 
+const debian = { ids: ["debian"], isContainer: false };
 const node = (id: string, more: MessageInitShape<typeof NodeSchema> = {}, engineVersion = "1.0") =>
   create(NodeSchema, {
     id,
@@ -49,7 +50,7 @@ const healthy = (id: string): NodeFacts => ({
   isManager: id === "a",
   address: `ip-${id}`,
   problems: [],
-  host: { kernel: "6.1", features: { vxlan: "" }, packages: {} },
+  host: { kernel: "6.1", distribution: debian, features: { vxlan: "" }, packages: {} },
   certificate: { notBefore: NOW - 70 * DAY, notAfter: NOW + 20 * DAY },
   disks: [{ path: "/data", free: 2 ** 33, total: 2 ** 40 }],
   managers: id === "a" ? [] : [{ nodeId: "a", addr: "ip-a:2377", tcp: "accepted" }],
@@ -156,7 +157,16 @@ const cases: [Change, ...string[]][] = [
     "warn versions swarm: nodes run 2 versions of Skein",
   ],
   [
-    { b: { host: { kernel: "6.1", features: { vxlan: "no", esp: "no" }, packages: { "etcd-server": "no" } } } },
+    {
+      b: {
+        host: {
+          kernel: "6.1",
+          distribution: debian,
+          features: { vxlan: "no", esp: "no" },
+          packages: { "etcd-server": "no" },
+        },
+      },
+    },
     "bad kernel b: the kernel lacks VXLAN, which overlay networks need",
     "warn packages b: package etcd-server is missing or unusable: this host cannot be a manager",
   ],

@@ -155,7 +155,7 @@ test("docker info, show, watch, the metrics and the doctor report the same probl
     const stop = new AbortController();
     let lines = "";
     const watching = (async () => {
-      for await (const line of diagnostics.watch.open(["now"], stop.signal)) lines += JSON.stringify(line);
+      for await (const line of diagnostics.watch.open(["summary"], stop.signal)) lines += JSON.stringify(line);
     })();
     await eventually(`watch reports ${code}`, async () => {
       await host.clock.advanceAsync(1_000);

@@ -62,21 +62,13 @@ test("metrics follow the engine's activity", async () => {
   assert.equal(await value('engine_daemon_container_actions_seconds_count{action="delete"}'), 1);
   assert.ok((await value("engine_daemon_events_total")) >= 4);
   assert.equal(await value('skein_balancer_backends{service="web",network="n",state="serving"}'), 2);
-  assert.equal(await value("skein_dns_questions_total"), 7);
+  assert.equal(await value("skein_dns_queries_total"), 7);
   const lines = (await host.diagnostics.metrics()).split("\n");
   const series = lines.filter((line) => line !== "" && !line.startsWith("#")).map((line) => line.replace(/ \S+$/, ""));
   assert.equal(new Set(series).size, series.length, "no series is exported twice");
 });
 
-/** Earlier metric names, and the standard name of each. */
-const aliases = new Map([
-  ["skein_connections", "skein_conntrack_entries"],
-  ["skein_connections_limit", "skein_conntrack_entries_limit"],
-  ["skein_connection_tables_full", "skein_conntrack_tables_full"],
-  ["skein_dns_questions_total", "skein_dns_queries_total"],
-]);
-
-test("renamed metrics are exported and documented under both names", async () => {
+test("the conntrack tables and DNS queries are exported", async () => {
   await using host = await testHost();
   const { view } = host.engine.network;
   const measures = view.measures();
@@ -84,17 +76,15 @@ test("renamed metrics are exported and documented under both names", async () =>
   const lines = (await host.diagnostics.metrics()).split("\n");
   const samplesOf = (name: string) =>
     lines.filter((line) => line.split(/[ {]/)[0] === name).map((line) => line.slice(name.length));
-  assert.deepEqual([...aliases.values()].map(samplesOf), [
-    ['{table="host"} 12', '{table="fullest container"} 0'],
-    [" 100"],
-    [" 0"],
-    [" 7"],
-  ]);
-  const page = readFileSync(join(root, "docs/metrics.md"), "utf8");
-  for (const [earlier, name] of aliases) {
-    assert.deepEqual(samplesOf(earlier), samplesOf(name), earlier);
-    assert.ok(page.includes(`| \`${name}\` | \`${earlier}\` |`), earlier);
-  }
+  assert.deepEqual(
+    [
+      "skein_conntrack_entries",
+      "skein_conntrack_entries_limit",
+      "skein_conntrack_tables_full",
+      "skein_dns_queries_total",
+    ].map(samplesOf),
+    [['{table="host"} 12', '{table="fullest container"} 0'], [" 100"], [" 0"], [" 7"]],
+  );
 });
 
 test("the endpoint serves only /metrics and survives a failed scrape", async () => {
@@ -158,9 +148,7 @@ test("alerts and the dashboard use only existing metrics, and each alert is docu
     ...expr.matchAll(/\b(?:engine|swarm|skein|process)_[a-z\d_]+/g),
   ]);
   assert.ok(asked.length > 30);
-  const missing = asked
-    .map(([name]) => name.replace(/_(?:bucket|sum|count)$/, ""))
-    .filter((name) => !known.has(aliases.get(name) ?? name));
+  const missing = asked.map(([name]) => name.replace(/_(?:bucket|sum|count)$/, "")).filter((name) => !known.has(name));
   assert.deepEqual(missing, []);
   const page = readFileSync(join(root, "docs/metrics.md"), "utf8");
   for (const { alert } of alerts) assert.ok(page.includes(`| \`${alert}\` |`), alert);

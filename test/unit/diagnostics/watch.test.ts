@@ -14,9 +14,9 @@ import { ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { serviceFinding } from "../../../src/diagnostics/health/service-findings.ts";
 import { serviceRow } from "../../../src/diagnostics/rows/rows.ts";
+import type { ServiceRow } from "../../../src/diagnostics/rows/types.ts";
 import { WatchTable } from "../../../src/diagnostics/watch/table.ts";
 import type { PlacementRow, Summary, WatchLine } from "../../../src/diagnostics/watch/types.ts";
-import type { ServiceRow } from "../../../src/diagnostics/rows/types.ts";
 import { FakeSwarm } from "../api-swarm/fake.ts";
 import { testHost } from "../engine/fakes.ts";
 
@@ -77,7 +77,7 @@ test("a reader gets tables, then changes; rapid changes are coalesced", async ()
   })();
   await host.clock.advanceAsync(1);
   assert.deepEqual(
-    received.map(({ look, all }) => [look, all?.length]),
+    received.map(({ topic, all }) => [topic, all?.length]),
     [
       ["services", 1],
       ["tasks:web", 0],
@@ -98,10 +98,10 @@ test("a reader gets tables, then changes; rapid changes are coalesced", async ()
     await host.clock.advanceAsync(10);
   }
   await host.clock.advanceAsync(200);
-  const ofTask = received.filter(({ look }) => look === "tasks:web").flatMap(({ set }) => set ?? []);
+  const ofTask = received.filter(({ topic }) => topic === "tasks:web").flatMap(({ set }) => set ?? []);
   assert.equal(ofTask.length, 2, "the first immediately, the others batched");
   assert.equal((ofTask.at(-1) as { state?: string }).state, "running");
-  const counts = received.filter(({ look }) => look === "services").flatMap(({ set }) => (set ?? []) as ServiceRow[]);
+  const counts = received.filter(({ topic }) => topic === "services").flatMap(({ set }) => (set ?? []) as ServiceRow[]);
   assert.equal(counts.at(-1)?.running, 1);
 
   stop.abort();
@@ -143,11 +143,11 @@ test("changes in one topic do not delay another", async () => {
   const { host, swarm } = await swarmHost();
   await using _host = host;
   const stop = new AbortController();
-  const received: { readonly look: string; readonly at: number }[] = [];
+  const received: { readonly topic: string; readonly at: number }[] = [];
   const begins = host.clock.steady();
   const reading = (async () => {
-    for await (const { look } of host.diagnostics.watch.open(["services", "networks"], stop.signal)) {
-      received.push({ look, at: host.clock.steady() - begins });
+    for await (const { topic } of host.diagnostics.watch.open(["services", "networks"], stop.signal)) {
+      received.push({ topic, at: host.clock.steady() - begins });
     }
   })();
   await host.clock.advanceAsync(1_000);
@@ -160,8 +160,8 @@ test("changes in one topic do not delay another", async () => {
   swarm.changes.emit({ action: "create", kind: "service", object: service() });
   await host.clock.advanceAsync(10);
   assert.deepEqual(received, [
-    { look: "networks", at: 1_001 },
-    { look: "services", at: 1_011 },
+    { topic: "networks", at: 1_001 },
+    { topic: "services", at: 1_011 },
   ]);
   stop.abort();
   await reading;
@@ -231,8 +231,8 @@ test("no listener or timer runs without watchers", async () => {
     };
   };
   const [one, two] = [new AbortController(), new AbortController()];
-  const first = host.diagnostics.watch.open(["now", "nodes"], one.signal);
-  host.diagnostics.watch.open(["now"], two.signal);
+  const first = host.diagnostics.watch.open(["summary", "nodes"], one.signal);
+  host.diagnostics.watch.open(["summary"], two.signal);
   assert.equal(listeners, 1, "one listener for all watchers");
   assert.ok(timers > 0);
   const reader = first[Symbol.asyncIterator]();
@@ -249,7 +249,7 @@ test("a completed job has no missing tasks", async () => {
   const mode = { case: "replicatedJob", value: { maxConcurrent: 3n, totalCompletions: 3n } } as const;
   swarm.services.set("s1", create(ServiceSchema, { id: "s1", spec: { ...spec, mode } }));
   const stop = new AbortController();
-  const reader = host.diagnostics.watch.open(["now"], stop.signal)[Symbol.asyncIterator]();
+  const reader = host.diagnostics.watch.open(["summary"], stop.signal)[Symbol.asyncIterator]();
   const { value } = await reader.next();
   const summary = (value as WatchLine<Summary>).all?.find(({ id }) => id === "summary");
   assert.deepEqual(
@@ -266,7 +266,7 @@ test("an invalid topic is rejected before the response begins, and leaks nothing
   const { host } = await swarmHost();
   await using _host = host;
   const { signal } = new AbortController();
-  const open = (...looks: string[]) => host.diagnostics.watch.open(looks, signal);
+  const open = (...topics: string[]) => host.diagnostics.watch.open(topics, signal);
   assert.throws(() => open(), /no topic specified/);
   assert.throws(() => open("services", "secrets"), /unknown topic "secrets": expected summary/);
   assert.throws(() => open("tasks:nix"), /service nix not found/);
@@ -279,14 +279,14 @@ test("an invalid topic is rejected before the response begins, and leaks nothing
 
 test("a lagging reader gets the last state of each row, or the whole table once tombstones are discarded", () => {
   const table = new WatchTable("x");
-  assert.deepEqual(table.after(undefined), { look: "x", at: 0, all: [] });
+  assert.deepEqual(table.after(undefined), { topic: "x", at: 0, all: [] });
   for (let n = 0; n < 10; n++) table.put("a", { id: "a", n } as { id: string });
   table.put("b", { id: "b" });
   assert.ok(!table.put("b", { id: "b" }), "an identical row is not a change");
   assert.deepEqual(table.after(0)?.set, [{ id: "a", n: 9 }, { id: "b" }]);
   const before = table.at;
   table.put("b", undefined);
-  assert.deepEqual(table.after(before), { look: "x", at: before + 1, gone: ["b"] });
+  assert.deepEqual(table.after(before), { topic: "x", at: before + 1, gone: ["b"] });
   assert.equal(table.after(table.at), undefined);
   for (let n = 0; n <= 10_000; n++) {
     table.put(`t${n}`, { id: `t${n}` });

@@ -440,7 +440,7 @@ test("only a newer generation of the same data supersedes a volume, and only a r
   assert.deepEqual(await oldCopies(node), bothOld);
 });
 
-test("the commit of an older leader leaves no identity, which would be that of the replaced files", async (t) => {
+test("a commit without an identity leaves none, which would be that of the replaced files", async (t) => {
   const node = newNode(t);
   await identified(node);
   await receive(node, "here");

@@ -214,7 +214,7 @@ test("two live owners of one key keep their own entries, and do not keep overrid
   await cluster.pass(120);
   for (const { gossip } of nodes) {
     assert.equal(gossip.entries("t", "n")[0]?.owner, gossip.name);
-    assert.ok((gossip.stats().setRight ?? 0) <= 1);
+    assert.ok((gossip.stats().refuted ?? 0) <= 1);
   }
 });
 

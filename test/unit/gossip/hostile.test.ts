@@ -10,8 +10,8 @@ import { encodeStream } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { encodeDb, type TableMessage } from "../../../src/gossip/networkdb/messages.ts";
 import { Peers } from "../../../src/gossip/networkdb/peers.ts";
 import { GossipTables } from "../../../src/gossip/networkdb/tables.ts";
-import { Cluster, picture, type TestNode } from "./harness.ts";
 import { hand, ring, setUp } from "./fake-peer.ts";
+import { Cluster, picture, type TestNode } from "./harness.ts";
 
 const wrong = new Keyring([new Uint8Array(16).fill(99)]);
 const ping = encodeMessage({ kind: "ping", seqNo: 1, node: "" });
@@ -70,7 +70,7 @@ test("a replay of deleted and reaped entries is refuted by their owner", async (
   );
   await cluster.until(() => a.gossip.entries("t", "n").length === 5, 90, "the ghosts are gone");
   assert.equal(picture(a.gossip, "t", "n"), picture(b.gossip, "t", "n"));
-  assert.equal(b.gossip.stats().setRight, 5);
+  assert.equal(b.gossip.stats().refuted, 5);
 });
 
 test("without the key: packets and streams are dropped before anything is read", async () => {
@@ -179,8 +179,8 @@ test("refutations are rate-limited", async () => {
   await cluster.pass(0.1);
   for (let i = 0; i < 1_000; i++) table(BigInt(10 + i), { owner: node.gossip.name, key: `k${i}` });
   await cluster.pass(0.1);
-  assert.ok(stats("setRight") <= 400 && stats("setRight") >= 200, `${stats("setRight")}`);
-  assert.equal(stats("setRight") + stats("ignored.aboutUs"), 1_000);
+  assert.ok(stats("refuted") <= 400 && stats("refuted") >= 200, `${stats("refuted")}`);
+  assert.equal(stats("refuted") + stats("ignored.aboutUs"), 1_000);
   assert.equal(node.gossip.entries("t", "n").length, 0);
 });
 

@@ -3,11 +3,11 @@ import { test } from "node:test";
 import type { MeshPort } from "../../../src/network/balancer/types.ts";
 import { encodeEndpoint, encodePeer } from "../../../src/network/discovery/records.ts";
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
-import { planOverlay } from "../../../src/network/plan/overlay.ts";
-import type { Actual } from "../../../src/network/reconcile/diff.ts";
 import { gossipView } from "../../../src/network/inspect/gossip.ts";
 import { compareAddresses, linkInfos, localEndpoints, remoteEndpoints } from "../../../src/network/inspect/overlay.ts";
 import { containerPortInfos, meshInfos, serviceInfos } from "../../../src/network/inspect/services.ts";
+import { planOverlay } from "../../../src/network/plan/overlay.ts";
+import type { Actual } from "../../../src/network/reconcile/diff.ts";
 import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 
 const overlay = network({
@@ -244,9 +244,7 @@ test("a mesh port shows its backends, and which of them see the client's address
     [byLeg, []].map((ports) => {
       const [look] = meshInfos(mesh, ingress, undefined, { ...leg, ports });
       assert.ok(look?.kind === "mesh");
-      const { leg: ingressVeth, ...sandbox } = look.door;
-      assert.deepEqual(look.entry, { ...sandbox, ingressVeth }, "entry is an alias of door");
-      return look.door.leg;
+      return look.entry.ingressVeth;
     }),
     ["veth-ingress", ""],
   );
@@ -319,6 +317,6 @@ test("gossip: counters by what they are about, keys by their ids", () => {
     ],
   );
   assert.equal(gossipView(cluster, undefined, [], () => false).name, undefined);
-  const refuting = { name: "me", members: () => [], stats: () => ({ setRight: 2 }) };
-  assert.deepEqual(gossipView(cluster, refuting, [], () => false).counters, { setRight: 2, refuted: 2 });
+  const refuting = { name: "me", members: () => [], stats: () => ({ refuted: 2 }) };
+  assert.deepEqual(gossipView(cluster, refuting, [], () => false).counters, { refuted: 2 });
 });

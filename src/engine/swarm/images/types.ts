@@ -31,6 +31,6 @@ export interface ImageUses {
   readonly named: readonly string[];
   /** Images that are pinned by a task that has ended. */
   readonly former: readonly string[];
-  /** Images that a rollback would run. Managers before 0.5.0 do not report them. */
-  readonly rollback?: readonly string[] | undefined;
+  /** Images that a rollback would run. */
+  readonly rollback: readonly string[];
 }

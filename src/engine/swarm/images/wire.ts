@@ -4,12 +4,12 @@
  */
 import type { Socket } from "node:net";
 import * as z from "zod";
+import { parseLimitedJson } from "../../../base/budget.ts";
 import { errorCodes, invalid, messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
 import { writeTo } from "../../../base/grpc/grpc.ts";
 import { digestPattern } from "../../../base/image-reference.ts";
-import type { BlobProvider } from "./types.ts";
 import { parseIfMatching } from "../../../base/untrusted-schema.ts";
-import { parseLimitedJson } from "../../../base/budget.ts";
+import type { BlobProvider } from "./types.ts";
 
 const MAX_LINE_BYTES = 1 << 20;
 /** An idle connection is closed after this long. A manager keeps a queued request alive with `{"wait":true}`. */
@@ -32,7 +32,7 @@ export const usesResponse = z.object({
   pinned: z.array(digest),
   named: z.array(digest),
   former: z.array(digest),
-  rollback: z.array(digest).optional(),
+  rollback: z.array(digest),
 });
 export const ageResponse = z.object({ ageMs: z.number() });
 const blobRequest = z.object({ digest, offset: z.number().int().nonnegative() });

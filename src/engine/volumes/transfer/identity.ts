@@ -3,8 +3,9 @@
  * a volume share, and a generation, which each move or restore raises. The managers use it to distinguish the current copy
  * from stale ones. An identity that another swarm assigned is not reported, and can be replaced.
  */
-import type { CopyReport, CopySync, DataIdentity, IdentitySet, ProvenCopy } from "../../../swarm/volumes/transfers.ts";
+
 import { swarmId } from "../../../base/id.ts";
+import type { CopyReport, CopySync, DataIdentity, IdentitySet, ProvenCopy } from "../../../swarm/volumes/transfers.ts";
 import type { Volume } from "../../store/volume-record.ts";
 import { volumeSurveyState } from "./survey.ts";
 import type { TransferHost } from "./types.ts";
@@ -53,7 +54,7 @@ export function isSuperseded({ store }: TransferHost, { name, dataId, generation
 }
 
 /**
- * Returns the identity to store when a transfer commits. If an older leader sent none, the result is undefined, which
+ * Returns the identity to store when a transfer commits. If the leader sent none, the result is undefined, which
  * clears the volume's outdated identity.
  */
 export function committedIdentity(
