@@ -34,7 +34,7 @@ import { disableCoreDumps } from "../kernel/process/core-dump.ts";
 import { releaseStartup } from "../kernel/process/heap-tuning.ts";
 import { openRtnl } from "../kernel/rtnl.ts";
 import { createNetworkController } from "../network/controller.ts";
-import { useProxies } from "../runtime/registry/agents.ts";
+import { useProxies } from "../base/http/agents.ts";
 import { startRuntime } from "../runtime/runtime.ts";
 import { createSwarmNode } from "../swarm/node/node.ts";
 import { awaitDockerDependencies, unmetDependencies } from "./boot-order.ts";

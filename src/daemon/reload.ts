@@ -7,7 +7,7 @@ import { invalid, messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { engineId } from "../engine/id.ts";
 import type { Engine } from "../engine/types.ts";
-import { useProxies } from "../runtime/registry/agents.ts";
+import { useProxies } from "../base/http/agents.ts";
 import { type DaemonConfig, readSettings } from "./settings.ts";
 
 const parts = ["containers", "registries", "transfers", "buildCache", "labels", "nodeLabels", "ociRuntimes"] as const;

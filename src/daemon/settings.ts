@@ -9,7 +9,7 @@ import type { DefaultBridge, MeshRouting } from "../network/types.ts";
 import type { CgroupLocation } from "../runtime/cgroups.ts";
 import { findProgram } from "../base/process/programs.ts";
 import { findRuntimes, type OciRuntime } from "../runtime/oci.ts";
-import { type ProxySettings, proxiesFrom } from "../runtime/registry/proxy.ts";
+import { type ProxySettings, proxiesFrom } from "../base/http/proxy.ts";
 import { parseRules, type RegistryRules } from "../runtime/registry/registry-config.ts";
 import type { Transfers } from "../runtime/types.ts";
 import { cgroupsFrom } from "./cgroups.ts";

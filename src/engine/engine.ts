@@ -10,7 +10,7 @@ import type { Logger } from "../base/log.ts";
 import { makeDirectory } from "../base/storage/file.ts";
 import { type Clock, systemClock } from "../base/time/clock.ts";
 import type { NetworkController } from "../network/types.ts";
-import { noProxies, type ProxySettings } from "../runtime/registry/proxy.ts";
+import { noProxies, type ProxySettings } from "../base/http/proxy.ts";
 import { noRules, type RegistryRules } from "../runtime/registry/registry-config.ts";
 import type { Runtime } from "../runtime/types.ts";
 import { ActionCounters } from "./action-counters.ts";

@@ -10,7 +10,7 @@ import type { Values } from "../daemon/config-file.ts";
 import { providesDockerUnits } from "../daemon/docker-units.ts";
 import { fromFlags } from "../daemon/flags.ts";
 import { mergeSources } from "../daemon/setting-sources.ts";
-import { masked } from "../runtime/registry/proxy.ts";
+import { masked } from "../base/http/proxy.ts";
 import { daemonConfigOf, SKEIN_UNIT, type SkeinInstallation, unitProperty } from "./engines/discovery.ts";
 import { installDockerUnits, outdatedUnit, removeDockerUnits } from "./engines/docker-units.ts";
 import { systemctl } from "./engines/processes.ts";

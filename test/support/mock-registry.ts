@@ -9,7 +9,7 @@ import { createServer as createTlsServer } from "node:https";
 import { type AddressInfo, connect, isIP, type Server, type Socket } from "node:net";
 import { buffer } from "node:stream/consumers";
 import { type Clock, systemClock } from "../../src/base/time/clock.ts";
-import { useResolver } from "../../src/runtime/registry/resolver.ts";
+import { useResolver } from "../../src/base/http/resolver.ts";
 
 export const account = { username: "user", password: "secret" };
 

@@ -4,7 +4,7 @@ import { join, posix } from "node:path";
 import { promisify } from "node:util";
 import { errnoOf, invalid, messageOf, notImplemented } from "../../base/errors.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
-import { proxyEnvironment } from "../../runtime/registry/agents.ts";
+import { proxyEnvironment } from "../../base/http/agents.ts";
 import { place, raw, rawOf } from "../../runtime/paths/byte-paths.ts";
 import { digestOf } from "../files/digest.ts";
 import { Patterns } from "../files/patterns.ts";

@@ -6,7 +6,7 @@ import { osRelease } from "../../base/distribution.ts";
 import { invalid } from "../../base/errors.ts";
 import { cgroupVersion } from "../../kernel/process/cgroup.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
-import { masked, type ProxySettings } from "../../runtime/registry/proxy.ts";
+import { masked, type ProxySettings } from "../../base/http/proxy.ts";
 import type { RegistryRules } from "../../runtime/registry/registry-config.ts";
 import type { Image } from "../../runtime/types.ts";
 import { writeContainers } from "../containers/list.ts";

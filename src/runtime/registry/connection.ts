@@ -6,7 +6,7 @@ import type { RegistryAuth } from "../types.ts";
 import { parseChallenge } from "./auth-challenge.ts";
 import { RegistryAuthorizer } from "./authorizer.ts";
 import { type RequestOptions, type Response, sendToRegistry } from "./http.ts";
-import { resolveHost } from "./resolver.ts";
+import { resolveHost } from "../../base/http/resolver.ts";
 import { noRetries, type RetryOptions, requestRetries, retry, retryRequest } from "./retry.ts";
 import { isInsecure, isInsecureAddress, noRules, type RegistryRules } from "./registry-config.ts";
 

@@ -12,6 +12,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
+import { proxyEnvironment } from "../../base/http/agents.ts";
 import { locateProgram } from "../../base/process/programs.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { parseDuration } from "../../base/time/duration.ts";
@@ -115,6 +116,7 @@ export async function runLego(nodeId: string, request: LegoRequest): Promise<str
     gid: LEGO_UID,
     cwd: dir,
     env: {
+      ...proxyEnvironment(),
       // Only this log has the delay that the CA asks for.
       LEGO_DEBUG_ACME_HTTP_CLIENT: "true",
       ...(request.settings.directoryCa && { LEGO_CA_CERTIFICATES: join(dir, "directory-ca.pem") }),

@@ -1,9 +1,9 @@
 /** A manager's own requests to the outside: the test of a domain, and the CA's terms of service. */
 import { randomBytes } from "node:crypto";
 import { get as httpGet, type IncomingMessage } from "node:http";
-import { get as httpsGet } from "node:https";
 import * as z from "zod";
 import { messageOf } from "../../base/errors.ts";
+import { sendHttpRequest } from "../../base/http/request.ts";
 import { shown } from "../../base/text.ts";
 import { CHALLENGE_PATH } from "./haproxy.ts";
 import type { HttpsOptions } from "./types.ts";
@@ -65,15 +65,13 @@ const acmeDirectory = z.object({
 });
 
 /** Reads the CA's directory, or returns why it could not. */
-export async function readDirectory({ directory, directoryCa }: HttpsOptions) {
+export async function readDirectory({ directory, directoryCa }: Pick<HttpsOptions, "directory" | "directoryCa">) {
   try {
-    const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      const options = { agent: false, ca: directoryCa || undefined, headers: { "user-agent": "Skein" } };
-      httpsGet(directory, { ...options, signal: AbortSignal.timeout(3 * TIMEOUT_MS) }, resolve).on("error", reject);
-    });
-    const body = await bodyOf(response);
+    const signal = AbortSignal.timeout(3 * TIMEOUT_MS);
+    const response = await sendHttpRequest(new URL(directory), { ca: directoryCa, signal });
+    const body = await bodyOf(response.body);
     const parsed = body.trimStart().startsWith("{") ? acmeDirectory.safeParse(JSON.parse(body)).data : undefined;
-    return parsed ? (parsed.meta ?? {}) : `it is no ACME directory (status ${response.statusCode})`;
+    return parsed ? (parsed.meta ?? {}) : `it is no ACME directory (status ${response.status})`;
   } catch (error) {
     return messageOf(error).replace(/; if the root CA is installed locally.*/, " (a private CA needs --acme-ca)");
   }

@@ -10,8 +10,8 @@ import { after, before, test } from "node:test";
 import { contextFiles, ignoredIn } from "../../../src/builder/context.ts";
 import { gitOf } from "../../../src/builder/plan/git-url.ts";
 import { fetchRemote } from "../../../src/builder/run/fetch.ts";
-import { useProxies } from "../../../src/runtime/registry/agents.ts";
-import { noProxies } from "../../../src/runtime/registry/proxy.ts";
+import { useProxies } from "../../../src/base/http/agents.ts";
+import { noProxies } from "../../../src/base/http/proxy.ts";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 
 const root = mkdtempSync(join(tmpdir(), "skein-fetch-"));

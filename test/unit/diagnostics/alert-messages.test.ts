@@ -6,6 +6,7 @@ import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
 import * as z from "zod";
+import { useResolver } from "../../../src/base/http/resolver.ts";
 import { systemClock } from "../../../src/base/time/clock.ts";
 import { VirtualClock } from "../../../src/base/time/virtual-clock.ts";
 import { alertReport, alertRequest, messageWith, testMessage } from "../../../src/diagnostics/alerts/messages.ts";
@@ -88,6 +89,17 @@ test("a heartbeat is a GET without a body", async (t) => {
   const { requests, send } = await mock(t);
   assert.equal(await send("heartbeat", testMessage), undefined);
   assert.deepEqual([requests[0]?.method, requests[0]?.body], ["GET", ""]);
+});
+
+test("a receiver is reached at its next address, as a registry is", async (t) => {
+  const { requests, server } = await mock(t);
+  using _ = useResolver(async () => ["127.0.0.2", "127.0.0.1"].map((address) => ({ address, family: 4 })));
+  const url = `http://chat.test:${(server.address() as AddressInfo).port}/`;
+  assert.equal(
+    await postAlert(systemClock, alertRequest({ id: "id", format: "json", url }, testMessage, sender)),
+    undefined,
+  );
+  assert.equal(requests.length, 1);
 });
 
 test("failures name neither the URL nor the response, and redirects are not followed", async (t) => {

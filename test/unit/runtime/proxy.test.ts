@@ -8,11 +8,15 @@ import { createServer as createTlsServer } from "node:https";
 import { type AddressInfo, connect, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { pipeline } from "node:stream";
 import { after, test } from "node:test";
-import { proxyEnvironment, useProxies } from "../../../src/runtime/registry/agents.ts";
-import { explainTls, secureContextFor } from "../../../src/runtime/registry/certificates.ts";
+import { proxyEnvironment, useProxies } from "../../../src/base/http/agents.ts";
+import { explainTls, secureContextFor } from "../../../src/base/http/certificates.ts";
+import { masked, noProxies, proxiesFrom, proxyFor } from "../../../src/base/http/proxy.ts";
+import { useResolver } from "../../../src/base/http/resolver.ts";
 import { sendToRegistry } from "../../../src/runtime/registry/http.ts";
-import { masked, noProxies, proxiesFrom, proxyFor } from "../../../src/runtime/registry/proxy.ts";
+import { readDirectory } from "../../../src/swarm/https/outside.ts";
+import { selfSigned } from "../../support/https/own-certificate.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-proxy-"));
 after(() => rmSync(dir, { recursive: true }));
@@ -158,4 +162,24 @@ test("certs.d adds CAs and client certificate pairs, and missing files are named
   assert.match(explainTls(new Error(required), "h").message, /^remote error: tls: certificate required; /);
   const other = new Error("socket hang up");
   assert.equal(explainTls(other, "h"), other);
+});
+
+test("the directory of a private ACME CA is read through the proxy, and only with that CA's certificate", async (t) => {
+  const { cert, key } = await selfSigned(["acme.test"]);
+  const body = JSON.stringify({ newOrder: "order", meta: { termsOfService: "terms" } });
+  const acme = createTlsServer({ cert, key }, (_, response) => response.setHeader("connection", "close").end(body));
+  const acmePort = await listening(acme);
+  const proxy = createServer().on("connect", (_request, client) => {
+    const server = connect(acmePort, "127.0.0.1", () => client.write("HTTP/1.1 200 OK\r\n\r\n"));
+    pipeline(client, server, client, () => {});
+  });
+  useProxies({ ...noProxies, https: `http://127.0.0.1:${await listening(proxy)}` });
+  using _ = useResolver(async () => []);
+  t.after(() => {
+    useProxies(noProxies);
+    for (const server of [acme, proxy]) server.close();
+  });
+  const read = (directoryCa: string) => readDirectory({ directory: "https://acme.test/dir", directoryCa });
+  assert.deepEqual(await read(cert), { termsOfService: "terms" });
+  assert.match(String(await read("")), /self-signed certificate \(a private CA needs --acme-ca\)/);
 });

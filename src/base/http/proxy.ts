@@ -2,9 +2,9 @@
  * Selects the proxy for a request by the rules of Go's `httpproxy`, as dockerd does. Node's own NO_PROXY handling
  * differs: it supports no CIDRs, and a domain does not match its subdomains. Pure.
  */
-import { contains, type Ip, parseCidr, parseIp, type Subnet } from "../../base/net/address.ts";
-import { invalid } from "../../base/errors.ts";
-import { splitHostPort, unbracket } from "../../base/net/host-port.ts";
+import { contains, type Ip, parseCidr, parseIp, type Subnet } from "../net/address.ts";
+import { invalid } from "../errors.ts";
+import { splitHostPort, unbracket } from "../net/host-port.ts";
 
 export interface ProxySettings {
   /** URLs of proxies, "" for none. */

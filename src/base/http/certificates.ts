@@ -1,11 +1,11 @@
 /**
- * TLS contexts for registries: the system's CAs, plus the CAs and client certificates in Docker's directory for the
+ * TLS contexts for outgoing requests: the system's CAs, plus the CAs and client certificates in Docker's directory for the
  * host. Changed files take effect with the next request.
  */
 import { readFileSync, statSync } from "node:fs";
 import { createSecureContext, rootCertificates, type SecureContext } from "node:tls";
-import { errnoOf, invalid, messageOf } from "../../base/errors.ts";
-import { namesIn } from "../../base/storage/file.ts";
+import { errnoOf, invalid, messageOf } from "../errors.ts";
+import { namesIn } from "../storage/file.ts";
 
 /** Docker's certificate directory. Each registry has a subdirectory named HOST or HOST:PORT, as in image names. */
 export const CERTS_DIR = "/etc/docker/certs.d";

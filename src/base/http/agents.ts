@@ -1,7 +1,7 @@
 /** HTTP agents for outgoing requests, with the proxy and the certificates configured for each host. */
 import { Agent as HttpAgent } from "node:http";
 import { Agent as HttpsAgent } from "node:https";
-import type { SecureContext } from "node:tls";
+import { createSecureContext, type SecureContext } from "node:tls";
 import { secureContextFor } from "./certificates.ts";
 import { masked, noProxies, type ProxySettings, proxyFor } from "./proxy.ts";
 
@@ -44,14 +44,14 @@ function getOrCreate<K, V>(map: Map<K, V>, key: K, make: () => V): V {
 }
 
 /** Returns the agent for a URL, or undefined if Node's default agent will do. */
-export function agentFor(url: URL, insecure: boolean): HttpAgent | undefined {
+export function agentFor(url: URL, insecure: boolean, ca?: string): HttpAgent | undefined {
   const proxy = proxyFor(url, proxies);
   const common = { keepAlive: true, timeout: IDLE_MS };
   if (url.protocol !== "https:") {
     if (proxy === undefined) return undefined;
     return getOrCreate(httpAgents, proxy, () => new HttpAgent({ ...common, proxyEnv: { HTTP_PROXY: proxy } }));
   }
-  const secureContext = secureContextFor(url.host);
+  const secureContext = ca ? createSecureContext({ ca, allowPartialTrustChain: true }) : secureContextFor(url.host);
   const agents = httpsAgents.get(secureContext) ?? new Map<string, HttpsAgent>();
   httpsAgents.set(secureContext, agents);
   return getOrCreate(agents, `${insecure} ${proxy ?? ""}`, () => {
