@@ -156,7 +156,10 @@ export function httpsCommand(): Command {
       "run the proxy, which holds all keys, only on such nodes; repeatable",
       (value: string, earlier: string[] = []) => [...earlier, value],
     )
-    .option("--trusted-proxies <list>", "addresses and subnets whose X-Forwarded-For is believed, separated by commas")
+    .option(
+      "--trusted-proxies <list>",
+      "addresses and subnets whose X-Forwarded-For and -Proto are believed, separated by commas",
+    )
     .option("-y, --yes", "accept the CA's terms of service without asking")
     .option(...hostOption)
     .option(...contextOption)

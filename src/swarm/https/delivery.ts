@@ -11,6 +11,7 @@ import type { HttpsLeader } from "./context.ts";
 import { type ProxyConfiguration, proxyConfiguration } from "./haproxy.ts";
 import { encodeRecord, outdatedProxies, PROXIES_RECORD } from "./records.ts";
 import { enabledSettings, sitesOf } from "./sites.ts";
+import { swarmAddresses } from "./trust.ts";
 
 const COMPARE_MS = 30_000;
 /** Changes within this time share a reload, because each reload leaves a worker behind until its WebSockets close. */
@@ -55,7 +56,7 @@ export class ProxyDelivery {
     const proxies = tasks.map((task) => ({ task, state: this.#proxies.get(task.id) ?? fresh() }));
     this.#proxies = new Map(proxies.map(({ task, state }) => [task.id, state]));
     if (!settings) return;
-    const wanted = proxyConfiguration(settings, sitesOf(control, clock.now()));
+    const wanted = proxyConfiguration(settings, sitesOf(control, clock.now()), swarmAddresses(control));
     for (const { task, state } of proxies) {
       if (state.isBusy) continue;
       const waitMs = Math.max(state.notBefore, state.served === wanted.hash ? state.compareAt : 0) - clock.steady();

@@ -4,10 +4,12 @@ import { nameOf } from "../status/names.ts";
 import { accountThumbprint } from "./certificate.ts";
 import type { HttpsSettings } from "./records.ts";
 import type { Site } from "./sites.ts";
+import { type SwarmAddresses, trustMap } from "./trust.ts";
 
 /** The container's ports, for which HAProxy needs no capability. */
 export const proxyPorts = { http: 8080, https: 8443 } as const;
 export const CHALLENGE_PATH = "/.well-known/acme-challenge/";
+const HEALTH_PATH = "/.well-known/skein/health";
 /**
  * HAProxy listens on an abstract socket with this prefix and the hash of its configuration. A worker closes it when a
  * reload replaces the worker, so `/proc/net/unix` shows what is being served without an administration port.
@@ -15,6 +17,8 @@ export const CHALLENGE_PATH = "/.well-known/acme-challenge/";
 export const SERVED_SOCKET = "skein-https-";
 /** The client's address is looked for behind this many trusted proxies. */
 const TRUSTED_HOPS = 3;
+/** A connection to a service gets requests for at most this long, because only a new one goes through the load balancer. */
+const REUSE_MS = 250;
 
 export interface ProxyConfiguration {
   readonly hash: string;
@@ -35,9 +39,8 @@ const common = `global
 defaults
   mode http
   log global
+  log-format '%ci [%tr] %{+Q+E}[var(txn.host)] "%HM %{+E}HPO %HV" %ST %B %Ta %[be_name,field(1,:,2)] %ts'
   option dontlognull
-  # A pooled connection would lose a request when its task exits.
-  option http-server-close
   # A reload would otherwise close idle connections on which a request is already under way.
   option idle-close-on-response
   option abortonclose
@@ -54,40 +57,87 @@ defaults
   http-error status 503 ${page("503 Service Unavailable", "This site is not available right now. Please try again later.")} hdr retry-after 10 hdr cache-control no-store
 `;
 
+const SET_HOST = "http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)";
+
+/** Takes the client's scheme and address from the headers of trusted proxies. */
+const behindProxies = [
+  "acl trusted src,map_ip(trusted.map) -m str yes",
+  "http-request set-var(txn.secure) bool(true) if trusted { req.hdr(x-forwarded-proto,-1) -i https wss }",
+  "http-request set-var(txn.secure) bool(false) if trusted { req.hdr(x-forwarded-proto,-1) -i http ws }",
+  ...Array.from(
+    { length: TRUSTED_HOPS },
+    (_, hop) => `http-request set-src req.hdr_ip(x-forwarded-for,-${hop + 1}) if trusted`,
+  ),
+].join("\n  ");
+
 function frontend({ accountKey, trustedProxies }: Pick<HttpsSettings, "accountKey" | "trustedProxies">): string {
-  const behindProxies = Array.from(
-    { length: trustedProxies.length > 0 ? TRUSTED_HOPS : 0 },
-    (_, hop) => `  http-request set-src req.hdr_ip(x-forwarded-for,-${hop + 1}) if { src -f trusted.list }\n`,
-  );
   return `frontend web
   bind :${proxyPorts.http}
   bind :${proxyPorts.https} ssl crt-list certificates.list strict-sni alpn h2,http/1.1
-  log-format '%ci [%tr] %{+Q+E}[var(txn.host)] "%HM %{+E}HPO %HV" %ST %B %Ta %b %ts'
-${behindProxies.join("")}  http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)
+  http-request set-var(txn.secure) ssl_fc
+  ${trustedProxies.length > 0 ? behindProxies : ""}
+  ${SET_HOST}
+  http-request set-log-level silent if { path ${HEALTH_PATH} }
+  http-request return status 200 content-type text/plain string ok hdr cache-control no-store if { path ${HEALTH_PATH} }
   http-request return status 200 content-type text/plain lf-string "%[path,field(-1,/)].${accountThumbprint(accountKey)}" if { path_reg '^${CHALLENGE_PATH.replace(".", "[.]")}[A-Za-z0-9_-]+$' }
   http-request set-var(txn.backend) var(txn.host),map_str(domains.map)
   http-request return status 404 ${page("404 Not Found", "No site has this domain.")} unless { var(txn.backend) -m found }
-  http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless { ssl_fc }
+  http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless { var(txn.secure) -m bool }
   http-request del-header '^(forwarded|x[-_]real[-_]ip|x[-_]forwarded[-_](for|host|port|prefix|proto|protocol|scheme|server|ssl))$' -m reg
   http-request set-header x-forwarded-for %[src]
   http-request set-header x-real-ip %[src]
   http-request set-header x-forwarded-proto https
   http-request set-header x-forwarded-port 443
   http-request set-header x-forwarded-host %[req.hdr(host)]
+  acl has_body req.hdr_val(content-length) gt 0
+  acl has_body req.hdr(transfer-encoding) -m found
+  acl has_body req.body_len gt 0
+  acl safe method GET HEAD OPTIONS
+  acl upgrade req.hdr(upgrade) -m found
+  # In HTTP/2, no header need announce a body.
+  http-request wait-for-body time 1m at-least 1 if safe !has_body !upgrade
+  # Once the body is complete, a silent client is not timed.
+  http-request set-timeout client 1m if has_body or !safe
+  use_backend %[var(txn.backend)]:pool if safe !has_body !upgrade
   use_backend %[var(txn.backend)]
 `;
 }
 
 const backendName = ({ service, port }: Site): string => `${nameOf(service)}:${port}`;
 
-const backend = (site: Site): string =>
-  `backend ${backendName(site)}\n${site.address && `  server vip ${site.address}:${site.port}\n`}`;
+/**
+ * A pooled connection loses a request when its task exits, so only requests that may be repeated use the pool. HAProxy
+ * has one limit for repeating a request and for connecting again. The pool's only retry therefore goes through a local
+ * socket to the other backend, which tries several new connections, but sends a request once.
+ */
+function backends(site: Site): string {
+  const name = backendName(site);
+  if (!site.address) return `backend ${name}\n\nbackend ${name}:pool\n`;
+  const vip = `server vip ${site.address}:${site.port}`;
+  return `listen ${name}
+  bind abns@retry-${name} accept-proxy
+  ${SET_HOST}
+  option http-server-close
+  ${vip}
+
+backend ${name}:pool
+  balance first
+  http-reuse always
+  retries 1
+  retry-on conn-failure empty-response
+  option redispatch 1
+  http-response set-log-level silent if { srv_name retry }
+  ${vip} pool-conn-name date(0,ms),div(${REUSE_MS}) pool-purge-delay ${REUSE_MS}ms
+  server retry abns@retry-${name} send-proxy-v2 pool-max-conn 0
+`;
+}
 
 const lines = (items: readonly string[]): string => items.map((item) => `${item}\n`).join("");
 
 export function proxyConfiguration(
   settings: Pick<HttpsSettings, "accountKey" | "trustedProxies">,
   sites: readonly Site[],
+  swarm: SwarmAddresses,
 ): ProxyConfiguration {
   const files: Record<string, string> = {};
   const certificates = sites.flatMap(({ domain, certificate }) => {
@@ -98,8 +148,8 @@ export function proxyConfiguration(
   });
   files["certificates.list"] = lines(certificates);
   files["domains.map"] = lines(sites.map((site) => `${site.domain} ${backendName(site)}`));
-  files["trusted.list"] = lines(settings.trustedProxies);
-  const main = [common, frontend(settings), ...new Set(sites.map(backend))].join("\n");
+  files["trusted.map"] = lines(trustMap(settings.trustedProxies, swarm));
+  const main = [common, frontend(settings), ...new Set(sites.map(backends))].join("\n");
   const digest = hash("sha256", JSON.stringify([main, files])).slice(0, 32);
   files["haproxy.cfg"] = `${main}
 frontend served

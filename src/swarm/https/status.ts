@@ -14,6 +14,7 @@ import { proxyConfiguration } from "./haproxy.ts";
 import { attemptsAt, isOverdue } from "./orders.ts";
 import { type HttpsSettings, httpsSettings, outdatedProxies } from "./records.ts";
 import { enabledSettings, type HttpsSource, type Site, sitesOf } from "./sites.ts";
+import { swarmAddresses } from "./trust.ts";
 import type { DomainStatus, HttpsOptions, HttpsStatus } from "./types.ts";
 
 export const optionsOf = ({ email, directory, directoryCa, image, constraints, trustedProxies }: HttpsOptions) => ({
@@ -107,7 +108,7 @@ export async function probedStatus(control: ControlApi, caller: NodeCallers, now
   const settings = enabledSettings(control);
   if (!settings) return status;
   const running = Map.groupBy(control.tasks().filter(isRunning), ({ serviceId }) => serviceId);
-  const { hash } = proxyConfiguration(settings, sitesOf(control, now));
+  const { hash } = proxyConfiguration(settings, sitesOf(control, now), swarmAddresses(control));
   const ask = ({ nodeId }: Task) => caller(nodeId, signal);
   const proxies = (running.get(settings.serviceId) ?? []).map((task) =>
     ask(task)(httpsCalls.configure, { taskId: task.id }).catch(() => undefined),

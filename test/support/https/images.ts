@@ -24,6 +24,11 @@ exec "$@"
 `;
 
 const triple = `${machine()}-linux-gnu`;
+/** Runs HAProxy outside a container, with its own libraries. */
+export const haproxyCommand = [
+  join(root, "usr/lib", triple, machine() === "x86_64" ? "ld-linux-x86-64.so.2" : "ld-linux-aarch64.so.1"),
+  ...["--library-path", join(root, "usr/lib", triple), join(root, "usr/sbin/haproxy")],
+];
 const siteSource = join(import.meta.dirname, "site.ts");
 
 const recipes = {

@@ -28,7 +28,7 @@ test("nothing runs before enable; then one order gives every proxy the certifica
   await world.site("shop", A);
   await world.run(15_000);
   assert.deepEqual(serves(world, A), [true, true, true]);
-  assert.match(world.files("haproxy.cfg")[0] ?? "", /backend shop:3000\n {2}server vip [\d.]+:3000\n/);
+  assert.match(world.files("haproxy.cfg")[0] ?? "", /backend shop:3000:pool\n( {2}.*\n)* {2}server vip [\d.]+:3000 /);
   assert.deepEqual([world.outside.orders.length, world.stateOf(A)?.state, codes(world)], [1, "valid", []]);
   assert.doesNotMatch(JSON.stringify(world.status()), /PRIVATE KEY/);
 

@@ -62,9 +62,9 @@ test("repeating enable keeps omitted options and the account, and replaces no pr
   const before = [proxies(), world.files("haproxy.cfg")];
   await world.enable({ email: "new@shop.test" });
   assert.deepEqual([proxies(), world.files("haproxy.cfg")], before);
-  assert.equal(world.files("trusted.list")[0], "192.0.2.0/24\n");
+  assert.equal(world.files("trusted.map")[0], "192.0.2.0/24 yes\n");
   await world.enable({ trustedProxies: [], image: "", constraints: ["node.hostname==n1"] });
-  assert.deepEqual(world.files("trusted.list"), [""]);
+  assert.deepEqual(world.files("trusted.map"), [""]);
   const bad = {
     email: ["", "a/../b@shop.test", "-x@shop.test", "a@b", "YOUR-EMAIL"],
     directory: ["http://ca.example/dir", "ca"],
@@ -76,6 +76,26 @@ test("repeating enable keeps omitted options and the account, and replaces no pr
   for (const [name, values] of Object.entries(bad))
     for (const value of values)
       await assert.rejects(planHttps(world.manager, { [name]: value }), { code: "invalid" }, name);
+});
+
+test("a trusted range excludes the nodes and the proxy's networks, unless they are listed exactly", async (t) => {
+  const world = await httpsWorld(t);
+  const { control, store } = world;
+  await store.update((tx) => {
+    for (const [index, id] of nodeIds.entries()) {
+      const node = tx.get("node", id);
+      assert.ok(node?.status);
+      tx.update("node", { ...node, status: { ...node.status, addr: `172.16.0.${index + 1}` } });
+    }
+  });
+  await world.enable({ trustedProxies: ["10.0.0.0/8", "172.16.0.0/12", "172.16.0.2"] });
+  const subnets = control.networks().map(({ ipam }) => `${ipam?.configs[0]?.subnet} no`);
+  const nodes = ["172.16.0.1/32 no", "172.16.0.2/32 yes", "172.16.0.3/32 no"];
+  assert.equal(subnets.length, 2);
+  assert.deepEqual(
+    world.files("trusted.map")[0]?.trim().split("\n"),
+    ["10.0.0.0/8 yes", "172.16.0.0/12 yes", ...subnets, ...nodes].sort(),
+  );
 });
 
 test("the network gets the first encryption that passes between all nodes", async (t) => {

@@ -1,0 +1,165 @@
+/** How HAProxy passes requests to a service. It needs a network the first time. */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import type { ServerResponse } from "node:http";
+import { connect } from "node:http2";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+import { localProxy } from "../support/https/local-proxy.ts";
+import { consistently, eventually, hold } from "../support/wait.ts";
+
+const A = "a.example.com";
+const URL_A = `https://${A}/`;
+const upgrade = { headers: { connection: "upgrade", upgrade: "echo" } };
+
+test("only GET, HEAD and OPTIONS without a body or an upgrade share connections, each of them briefly", async (t) => {
+  const proxy = await localProxy(t);
+  const seen: { port: number | undefined; closes: boolean }[] = [];
+  const { server } = await proxy.site("shop", A, {}, ({ socket, headers }) => {
+    seen.push({ port: socket.remotePort, closes: headers.connection === "close" });
+  });
+  await proxy.start();
+  const last = () => seen.at(-1) ?? assert.fail();
+  for (const method of ["GET", "HEAD", "OPTIONS"]) {
+    await eventually(`a ${method} reuses a connection`, async () => {
+      seen.length = 0;
+      for (const _ of [1, 2]) await proxy.fetch(URL_A, { method });
+      return seen[0]?.port === last().port;
+    });
+  }
+  const others = [
+    ...["POST", "PUT", "DELETE", "PATCH"].map((method) => [{ method }] as const),
+    [{ headers: { "content-length": "1" } }, "x"],
+    [{ headers: { "transfer-encoding": "chunked" } }, "x"],
+  ] as const;
+  for (const [options, body] of others) {
+    await proxy.echo(URL_A, options, body);
+    assert.ok(last().closes, JSON.stringify(options));
+  }
+  const session = connect(`https://${proxy.host}:8443`, { servername: A, rejectUnauthorized: false });
+  await text(session.request({ ":authority": A }, { endStream: false }).end("x"));
+  session.close();
+  assert.ok(last().closes, "a GET with a body of unknown length, over HTTP/2");
+
+  const { connection } = await proxy.echo(URL_A);
+  await hold("the period of reuse", 250);
+  assert.notEqual((await proxy.echo(URL_A)).connection, connection);
+  const open = () => new Promise((resolve) => server.getConnections((_, count) => resolve(count)));
+  await eventually("the pool is empty", async () => (await open()) === 0);
+});
+
+test("a GET without a response is repeated once, and no other request is", async (t) => {
+  const proxy = await localProxy(t);
+  let toDrop = 0;
+  let received = 0;
+  await proxy.site("shop", A, {}, ({ socket }) => {
+    received++;
+    return toDrop-- > 0 && socket.destroy();
+  });
+  await proxy.start();
+  const outcome = async (drops: number, ...args: [options?: object, body?: string]) => {
+    toDrop = 0;
+    await Promise.all([1, 2, 3].map(() => proxy.echo(URL_A)));
+    [toDrop, received] = [drops, 0];
+    const { status } = await proxy.fetch(`${URL_A}dropped`, ...args);
+    return [status, received];
+  };
+  assert.deepEqual(await outcome(1), [200, 2]);
+  assert.deepEqual(await outcome(9), [502, 2]);
+  assert.deepEqual(await outcome(1, { method: "POST" }, "x"), [502, 1]);
+  assert.deepEqual(await outcome(1, upgrade), [502, 1]);
+  const logged = () => [...proxy.log().matchAll(/^127\S+ \S+ (\S+) "(\w+) \/dropped \S+ (\d+) \d+ \d+ (.*)/gm)];
+  await eventually("the requests are logged", () => logged().length >= 4);
+  assert.deepEqual(
+    logged().map((found) => found.slice(1).join(" ")),
+    [`${A} GET 200 shop:3000 --`, ...["GET", "POST", "GET"].map((method) => `${A} ${method} 502 shop:3000 SH`)],
+  );
+});
+
+test("a GET still waits for a service that refuses several connections", async (t) => {
+  const proxy = await localProxy(t);
+  const shop = await proxy.site("shop", A);
+  await proxy.start();
+  await proxy.echo(URL_A);
+  shop.stop();
+  const pending = proxy.echo(URL_A);
+  await hold("the outage", 2_200);
+  await shop.listen();
+  assert.equal((await pending).service, "shop");
+});
+
+test("a silent body ends its request, but a slow one, a silent response and a silent tunnel do not", async (t) => {
+  const proxy = await localProxy(t);
+  const waiting: ServerResponse[] = [];
+  let aborted = 0;
+  const { server } = await proxy.site("shop", A, {}, (request, response) => {
+    request.on("error", () => aborted++);
+    if (request.url === "/events") response.write("first ");
+    return ["/events", "/slow"].includes(request.url ?? "") && waiting.push(response) && request.resume();
+  });
+  server.on("upgrade", (_, socket) => {
+    socket.on("error", () => {}).write("HTTP/1.1 101 OK\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n");
+    socket.pipe(socket);
+  });
+  proxy.edits.push(["set-timeout client 1m ", "set-timeout client 2s "]);
+  await proxy.start();
+  const post = { method: "POST" };
+  const streams = [proxy.fetch(`${URL_A}events`, post, "x"), proxy.fetch(`${URL_A}slow`, post, "x")];
+  const [, tunnel] = await once(proxy.open(URL_A, upgrade).end(), "upgrade");
+  const stalled = [{ "content-length": "9" }, {}].map(async (headers) => {
+    const request = proxy.open(URL_A, { ...post, headers }).on("error", () => {});
+    request.write("x");
+    return (await once(request, "response"))[0].statusCode;
+  });
+  const session = connect(`https://${proxy.host}:8443`, { servername: A, rejectUnauthorized: false });
+  t.after(() => session.destroy());
+  const stream = session.request({ ":authority": A, ":method": "POST" }).on("error", () => {});
+  stream.write("x");
+  stalled.push(once(stream, "response").then(([headers]) => headers[":status"]));
+  const slow = proxy.open(URL_A, post);
+  for (let piece = 0; piece < 12; piece++) {
+    slow.write("x");
+    await hold("the pace of the upload", 250);
+  }
+  assert.equal((await once(slow.end(), "response"))[0].statusCode, 200);
+  assert.deepEqual(await Promise.all(stalled), [400, 400, 400]);
+  await eventually("the service is rid of them", () => aborted === 3);
+  await consistently("the tunnel stays open", () => !tunnel.destroyed, 200);
+  tunnel.write("ping");
+  assert.equal(String(await once(tunnel, "data")), "ping");
+  tunnel.destroy();
+  for (const response of waiting) response.end("last");
+  assert.deepEqual(
+    (await Promise.all(streams)).map(({ body }) => body),
+    ["first last", "last"],
+  );
+});
+
+test("a load balancer has a path to check, and only a trusted one sets the scheme and the address", async (t) => {
+  const proxy = await localProxy(t, { trustedProxies: ["127.85.0.0/16", "10.0.0.0/8"] });
+  await proxy.site("shop", A);
+  await proxy.start();
+  for (const url of ["http://192.0.2.1", `https://${A}`])
+    assert.equal((await proxy.fetch(`${url}/.well-known/skein/health`)).status, 200);
+  const from = (localAddress: string, scheme: string, chain = "192.0.2.7") => ({
+    localAddress,
+    headers: { "x-forwarded-proto": scheme, "x-forwarded-for": chain },
+  });
+  const { headers } = await proxy.echo(`http://${A}/`, from("127.85.0.1", "https"));
+  assert.deepEqual([headers["x-forwarded-proto"], headers["x-forwarded-for"]], ["https", "192.0.2.7"]);
+  const redirected = [
+    await proxy.fetch(`http://${A}/`, from("127.86.0.1", "https")),
+    await proxy.fetch(`http://${A}/`, from("127.85.0.1", "https, http")),
+    await proxy.fetch(URL_A, from("127.85.0.1", "http")),
+  ];
+  assert.deepEqual(
+    redirected.map((response) => response.headers.location),
+    [URL_A, URL_A, URL_A],
+  );
+  const client = async (...args: Parameters<typeof from>) =>
+    (await proxy.echo(URL_A, from(...args))).headers["x-real-ip"];
+  assert.equal(await client("127.86.0.1", "http"), "127.86.0.1");
+  assert.equal(await client("127.85.0.1", "https", "192.0.2.7, 10.200.0.1"), "192.0.2.7");
+  const onIngress = proxy.world.control.networks().find(({ spec }) => spec?.ingress)?.ipam?.configs[0]?.gateway;
+  assert.equal(await client("127.85.0.1", "https", `192.0.2.7, ${onIngress}`), onIngress);
+});
