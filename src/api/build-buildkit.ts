@@ -5,7 +5,6 @@
  */
 import type { Readable } from "node:stream";
 import { finished } from "node:stream/promises";
-import { type Deferred, deferred } from "../base/async.ts";
 import { notFound } from "../base/errors.ts";
 import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import { hexId } from "../base/id.ts";
@@ -19,9 +18,9 @@ const WAIT_MS = 5000;
 
 export function buildkitBuilds(buildkit: Buildkit) {
   const running = new Map<string, AbortController>();
-  const uploads = new Map<string, Deferred<Readable>>();
-  const upload = (id: string): Deferred<Readable> => {
-    const pending = uploads.get(id) ?? deferred<Readable>();
+  const uploads = new Map<string, PromiseWithResolvers<Readable>>();
+  const upload = (id: string): PromiseWithResolvers<Readable> => {
+    const pending = uploads.get(id) ?? Promise.withResolvers<Readable>();
     uploads.set(id, pending);
     return pending;
   };

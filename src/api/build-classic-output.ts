@@ -2,7 +2,7 @@
  * Formats build events as classic builder output: "Step 2/5 : RUN make", the command's output, "Successfully built …".
  * Stages run in parallel, but their output is printed sequentially, in Dockerfile order.
  */
-import { AsyncQueue, type Deferred, deferred } from "../base/async.ts";
+import { AsyncQueue } from "../base/async.ts";
 import { shortId } from "../base/id.ts";
 import { familiar } from "../base/image-reference.ts";
 import { DockerfileError } from "../builder/dockerfile/lines.ts";
@@ -26,9 +26,9 @@ export async function* buildLines(
 ): AsyncGenerator<Json> {
   const queue = new AsyncQueue<Json>();
   const lines = new Lines((document) => quiet || queue.push(document));
-  let caughtUp: Deferred<void> | undefined;
+  let caughtUp: PromiseWithResolvers<void> | undefined;
   const drained = () => {
-    if (queue.length > MAX_QUEUED_DOCUMENTS) caughtUp ??= deferred();
+    if (queue.length > MAX_QUEUED_DOCUMENTS) caughtUp ??= Promise.withResolvers();
     return caughtUp?.promise;
   };
   builder

@@ -1,17 +1,6 @@
 /** Concurrency primitives: mutexes, semaphores, batching, an event emitter and a queue. */
 import { pushAll } from "./collections/list.ts";
 
-/** A promise together with the functions that settle it. */
-export interface Deferred<T> {
-  readonly promise: Promise<T>;
-  resolve(value: T): void;
-  reject(reason: unknown): void;
-}
-
-export function deferred<T>(): Deferred<T> {
-  return Promise.withResolvers<T>();
-}
-
 /** Rejects with the signal's reason when it aborts first; the promise itself is not cancelled. */
 export async function orAbort<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   promise.catch(() => {});
@@ -138,8 +127,8 @@ export class KeyedSemaphore extends Keyed {
 
   /** Runs a job exclusively by taking all slots of the key: after earlier jobs and before later ones. */
   async runExclusive<T>(key: string, job: () => Promise<T>): Promise<T> {
-    const all = deferred<void>();
-    const done = deferred<void>();
+    const all = Promise.withResolvers<void>();
+    const done = Promise.withResolvers<void>();
     let held = 0;
     for (let slot = 0; slot < this.#limit; slot++) {
       void this.run(key, () => {
@@ -210,7 +199,7 @@ export class Emitter<T> {
  */
 export class AsyncQueue<T> implements AsyncIterable<T> {
   #items: T[] = [];
-  #wake: Deferred<void> | undefined;
+  #wake: PromiseWithResolvers<void> | undefined;
   #ended = false;
   #error: unknown;
   #limit: number;
@@ -253,7 +242,7 @@ export class AsyncQueue<T> implements AsyncIterable<T> {
         if (this.#error !== undefined) throw this.#error;
         return;
       } else {
-        this.#wake = deferred();
+        this.#wake = Promise.withResolvers();
         await this.#wake.promise;
         this.#wake = undefined;
       }

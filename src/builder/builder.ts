@@ -2,7 +2,7 @@
 
 import { mkdirSync, statfsSync } from "node:fs";
 import { join, posix } from "node:path";
-import { deferred, KeyedMutex, orAbort } from "../base/async.ts";
+import { KeyedMutex, orAbort } from "../base/async.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { hexId } from "../base/id.ts";
 import type { Logger } from "../base/log.ts";
@@ -107,7 +107,7 @@ export async function createBuilder({
   ): Promise<T> => {
     const over = new AbortController();
     const dir = join(paths.root, "work", hexId().slice(0, 16));
-    const ready = deferred<T>();
+    const ready = Promise.withResolvers<T>();
     const done = engine.runtime.layers.work(async (work) => {
       const result = await job(new Build(host, { records, directories }, request, onEvent, work, over, dir));
       if (request.retainUntil) {

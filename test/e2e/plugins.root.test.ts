@@ -4,7 +4,6 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { deferred } from "../../src/base/async.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { BOX, IDLE, Workloads } from "../interop/support/takeover-host.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
@@ -210,7 +209,7 @@ describe("a recording plugin", () => {
 
   for (const verb of ["Mount", "Unmount"]) {
     test(`a daemon that is killed during ${verb} leaks no mount`, verb === "Mount" ? {} : longOnly, async () => {
-      const [arrived, killed] = [deferred<void>(), deferred<undefined>()];
+      const [arrived, killed] = [Promise.withResolvers<void>(), Promise.withResolvers<undefined>()];
       plugins.w.intercept = (call) => {
         if (call.verb !== verb) return undefined;
         arrived.resolve();

@@ -14,7 +14,6 @@ import {
 import type { Duplex } from "node:stream";
 import type { DescMessage, DescMethod, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { deferred } from "../async.ts";
 import { GrpcError, methodPath, status } from "./grpc.ts";
 
 const WINDOW = 4 * 1024 * 1024;
@@ -87,7 +86,7 @@ export class DuplexChannel {
     const outcome = outcomeOf(stream, signal).finally(() => signal?.removeEventListener("abort", cancel));
     outcome.catch(() => {});
     let buffered = 0;
-    let drained = deferred<void>();
+    let drained = Promise.withResolvers<void>();
     stream.on("close", () => drained.resolve());
     return {
       async write(message) {
@@ -106,7 +105,7 @@ export class DuplexChannel {
         // Buffers up to a whole window, beyond the stream's high-water mark. Waiting for each message would cost an
         // event-loop iteration on both sides.
         if (buffered <= WINDOW || stream.destroyed) return;
-        drained = deferred();
+        drained = Promise.withResolvers();
         await drained.promise;
       },
       end: () => stream.end(),
@@ -154,7 +153,7 @@ async function* receivedChunks(stream: ClientHttp2Stream): AsyncGenerator<Buffer
   let chunks: Buffer[] = [];
   let size = 0;
   let over = false;
-  let readable = deferred<void>();
+  let readable = Promise.withResolvers<void>();
   const end = () => {
     over = true;
     readable.resolve();
@@ -172,7 +171,7 @@ async function* receivedChunks(stream: ClientHttp2Stream): AsyncGenerator<Buffer
       if (chunks.length === 0 && over) return;
       const come = chunks;
       [chunks, size] = [[], 0];
-      if (!over) readable = deferred();
+      if (!over) readable = Promise.withResolvers();
       if (stream.isPaused()) stream.resume();
       yield come;
     }

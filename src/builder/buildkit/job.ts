@@ -1,6 +1,5 @@
 /** A build as its client sees it: the request, the status stream and the outcome. */
 import type { StatusResponse } from "#proto/docker/buildkit/control_pb.js";
-import { type Deferred, deferred } from "../../base/async.ts";
 import { notFound } from "../../base/errors.ts";
 import type { BuildEvent } from "../types.ts";
 import type { CacheEntry } from "./caches.ts";
@@ -29,11 +28,11 @@ export class SolveJob {
   /** Aborted when the client disconnects or the engine stops. */
   readonly signal: AbortSignal;
   /** Resolves with the metadata that the gateway client returns when it is done. */
-  readonly returned: Deferred<Readonly<Record<string, string>>> = deferred();
-  readonly ended: Deferred<void> = deferred();
+  readonly returned: PromiseWithResolvers<Readonly<Record<string, string>>> = Promise.withResolvers();
+  readonly ended: PromiseWithResolvers<void> = Promise.withResolvers();
   readonly #lines: StatusLines;
   readonly #history: StatusResponse[] = [];
-  #more: Deferred<void> = deferred();
+  #more: PromiseWithResolvers<void> = Promise.withResolvers();
   #over = false;
 
   constructor(asked: SolveOrder, signal: AbortSignal) {
@@ -58,7 +57,7 @@ export class SolveJob {
 
   #wake(): void {
     const more = this.#more;
-    this.#more = deferred();
+    this.#more = Promise.withResolvers();
     more.resolve();
   }
 

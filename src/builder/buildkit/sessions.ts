@@ -1,6 +1,5 @@
 /** Client sessions: connections (`POST /session`) on which the client is the gRPC server. */
 import type { Duplex } from "node:stream";
-import { type Deferred, deferred } from "../../base/async.ts";
 import { conflict, notFound } from "../../base/errors.ts";
 import { DuplexChannel } from "../../base/grpc/grpc-duplex.ts";
 
@@ -34,7 +33,7 @@ export interface BuildSession extends SessionOptions {
 
 export class Sessions implements Disposable {
   readonly #sessions = new Map<string, BuildSession>();
-  readonly #waiting = new Map<string, Set<Deferred<BuildSession>>>();
+  readonly #waiting = new Map<string, Set<PromiseWithResolvers<BuildSession>>>();
 
   /** Throws if a session with this ID exists. Call it before upgrading the connection. */
   check(id: string): void {
@@ -51,7 +50,7 @@ export class Sessions implements Disposable {
     this.#sessions.set(id, session);
     await channel.connected;
     for (const waiting of this.#waiting.get(id) ?? []) waiting.resolve(session);
-    const gone = deferred<void>();
+    const gone = Promise.withResolvers<void>();
     if (channel.signal.aborted) gone.resolve();
     else channel.signal.addEventListener("abort", () => gone.resolve(), { once: true });
     await gone.promise;
@@ -63,7 +62,7 @@ export class Sessions implements Disposable {
    */
   async get(name: string): Promise<BuildSession> {
     const id = /^[^:]*:(.+)$/.exec(name)?.[1] ?? name;
-    const waiting = deferred<BuildSession>();
+    const waiting = Promise.withResolvers<BuildSession>();
     const known = this.#sessions.get(id);
     void known?.channel.connected.then(() => waiting.resolve(known));
     const others = this.#waiting.get(id) ?? new Set();

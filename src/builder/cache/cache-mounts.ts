@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync, utimesSync } from "node:fs";
 import { join } from "node:path";
-import { deferred, KeyedMutex } from "../../base/async.ts";
+import { KeyedMutex } from "../../base/async.ts";
 import { hexId } from "../../base/id.ts";
 import { readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
 import { removeTree, removeTreeLater } from "../../base/storage/remove-tree.ts";
@@ -65,7 +65,7 @@ export class CacheMounts {
       if (exclusive.length === 0) break;
       await Promise.race([Promise.all(exclusive.map(({ over }) => over)), aborted(signal)]);
     }
-    const { promise: over, resolve } = deferred<void>();
+    const { promise: over, resolve } = Promise.withResolvers<void>();
     const use = { sharing, over, undo };
     this.#uses.set(id, [...(this.#uses.get(id) ?? []), use]);
     undo.defer(() => {

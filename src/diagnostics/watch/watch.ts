@@ -3,7 +3,7 @@
  * lines. Nothing polls the kernel or other hosts, except for the warnings of the summary topic and the sampled topics,
  * every few seconds.
  */
-import { deferred, Emitter } from "../../base/async.ts";
+import { Emitter } from "../../base/async.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { sleep } from "../../base/time/clock.ts";
 import type { EngineContext } from "../../engine/context.ts";
@@ -94,13 +94,13 @@ export class WatchHub implements EngineWatch {
 
   async *#read(opened: readonly Live[], signal: AbortSignal, leave: () => void): AsyncGenerator<WatchLine> {
     const seen = new Map<string, number>();
-    let wake = deferred<void>();
+    let wake = Promise.withResolvers<void>();
     const stop = this.#published.on(() => wake.resolve());
     const end = () => wake.resolve();
     signal.addEventListener("abort", end, { once: true });
     try {
       while (!signal.aborted) {
-        wake = deferred();
+        wake = Promise.withResolvers();
         for (const { topic, table } of opened) {
           const line = table.after(seen.get(topic));
           if (!line) continue;

@@ -5,7 +5,7 @@
  * (`record.manuallyStopped`, `removal`, `restarts`) is set without the lock, so that the operation that holds the lock
  * can see it.
  */
-import { type Deferred, Emitter } from "../../base/async.ts";
+import { Emitter } from "../../base/async.ts";
 import type { OutputChunk, StartedProcess } from "../../runtime/types.ts";
 import type { LoggedRun } from "../logs/follow-notifier.ts";
 import type { LogWriteBuffer } from "../logs/write-buffer.ts";
@@ -22,7 +22,7 @@ import { isRunningOrPaused } from "./container-states.ts";
 export interface ContainerRun {
   readonly process: StartedProcess;
   /** Resolves when the exit has been handled: the state is saved and the networks are released. */
-  readonly over: Deferred<void>;
+  readonly over: PromiseWithResolvers<void>;
   /** Applies backpressure to the process when a reader is slow. */
   readonly backpressure: Backpressure;
   readonly logBuffer: LogWriteBuffer;

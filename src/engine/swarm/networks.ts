@@ -3,7 +3,7 @@
  * it, and removed when the managers release this node's load balancer address on it.
  */
 import type { Network, Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { deferred, KeyedMutex } from "../../base/async.ts";
+import { KeyedMutex } from "../../base/async.ts";
 import { type Clock, sleep, sleepWhile } from "../../base/time/clock.ts";
 import { notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -50,7 +50,7 @@ const overlaysOf = (task: Task): string[] =>
 export class SwarmNetworks implements SwarmNetworkSource {
   readonly #options: SwarmNetworksOptions;
   #loadBalancers: ReadonlyMap<string, string> = new Map();
-  #changed = deferred<void>();
+  #changed = Promise.withResolvers<void>();
   readonly #creating = new KeyedMutex();
 
   constructor(options: SwarmNetworksOptions) {
@@ -124,7 +124,7 @@ export class SwarmNetworks implements SwarmNetworkSource {
     // out.
     this.#loadBalancers = next;
     this.#changed.resolve();
-    this.#changed = deferred();
+    this.#changed = Promise.withResolvers();
     await network.setLoadBalancers(next);
     for (const attachment of node.attachments.length ? node.attachments : node.attachment ? [node.attachment] : []) {
       if (attachment.network && isIngress(attachment.network))

@@ -10,7 +10,7 @@
  * seventy containers. The flush therefore runs in the background, and a network change waits for it only if it reuses
  * one of the addresses.
  */
-import { type Deferred, deferred, coalesce } from "../../base/async.ts";
+import { coalesce } from "../../base/async.ts";
 import { sleep } from "../../base/time/clock.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -45,7 +45,7 @@ const LOOKUP_MS = 200;
 
 interface Gone {
   readonly address: string;
-  readonly swept: Deferred<void>;
+  readonly swept: PromiseWithResolvers<void>;
 }
 
 interface PerNetwork {
@@ -161,7 +161,7 @@ export class StaleConnectionReaper {
 
   #end({ pending, sweep }: PerNetwork, addresses: readonly string[]): void {
     if (addresses.length === 0) return;
-    const all = addresses.map((address) => ({ address, swept: deferred<void>() }));
+    const all = addresses.map((address) => ({ address, swept: Promise.withResolvers<void>() }));
     for (const gone of all) pending.add(gone);
     void sweep(all);
   }

@@ -7,7 +7,6 @@
  * Docker nodes do not support this protocol and get a fixed delay instead.
  */
 import * as z from "zod";
-import { type Deferred, deferred } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { Histogram } from "../../base/collections/histogram.ts";
 import type { Logger } from "../../base/log.ts";
@@ -49,7 +48,7 @@ export interface AcknowledgementsOptions {
 export class Acknowledgements {
   readonly #options: AcknowledgementsOptions;
   readonly #suspects = new Set<string>();
-  readonly #asked = new Map<number, { silent: Set<string>; change: Deferred<void> }>();
+  readonly #asked = new Map<number, { silent: Set<string>; change: PromiseWithResolvers<void> }>();
   readonly #waiting = new Map<string, { ask: AckRequest; peer: string; until: number }>();
   #gossip: Gossip | undefined;
   #id = 0;
@@ -109,7 +108,7 @@ export class Acknowledgements {
     const present = others();
     const strangersUntil = present.every(isOurs) ? began : began + dockerMs[wanted];
     const id = ++this.#id;
-    const question = { silent: new Set(present.filter(isOurs)), change: deferred<void>() };
+    const question = { silent: new Set(present.filter(isOurs)), change: Promise.withResolvers<void>() };
     this.#asked.set(id, question);
     try {
       while (!isGone()) {
@@ -133,7 +132,7 @@ export class Acknowledgements {
         await Promise.race([pause.catch(() => {}), question.change.promise]);
         woken.abort();
         signal?.throwIfAborted();
-        question.change = deferred();
+        question.change = Promise.withResolvers();
       }
       return [];
     } finally {

@@ -6,7 +6,6 @@ import { fromBinary } from "@bufbuild/protobuf";
 import { type Timestamp, timestampDate } from "@bufbuild/protobuf/wkt";
 import { TaskExitSchema, TaskOOMSchema } from "#proto/containerd/events/task_pb.js";
 import { type Process, Status } from "#proto/containerd/v1/types/task_pb.js";
-import { type Deferred, deferred } from "../../base/async.ts";
 import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -22,7 +21,7 @@ export interface RawExit {
 interface Waiter {
   readonly id: string;
   readonly execId: string;
-  readonly exit: Deferred<RawExit>;
+  readonly exit: PromiseWithResolvers<RawExit>;
   /** The process's pid, or 0 until it has started. */
   pid: number;
   /** Exit events that arrived before the pid was known. */
@@ -83,7 +82,7 @@ export class Exits {
     const known = this.#waiters.get(key);
     if (known) return known.exit.promise;
     if (!execId) this.#oom.delete(id);
-    const exit = deferred<RawExit>();
+    const exit = Promise.withResolvers<RawExit>();
     this.#waiters.set(key, { id, execId, exit, pid: 0, early: [] });
     return exit.promise;
   }

@@ -6,7 +6,6 @@ import { create, equals } from "@bufbuild/protobuf";
 import { AgentInstanceSchema, type SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type NodeDescription, NodeDescriptionSchema, type NodeTLSInfo } from "#proto/docker/swarmkit/types_pb.js";
-import { type Deferred, deferred } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { swarmId } from "../../base/id.ts";
@@ -62,12 +61,12 @@ export class Agent implements AsyncDisposable {
   #attachments: AttachmentClient;
   readonly #holdings: HoldingsReporter;
   #attached = new Attachments();
-  #session: Deferred<RegisteredSession> = deferred();
+  #session: PromiseWithResolvers<RegisteredSession> = Promise.withResolvers();
   #sessionId = "";
   #restart = new AbortController();
   #closing = new AbortController();
-  #registered = deferred<void>();
-  #refused = deferred<string>();
+  #registered = Promise.withResolvers<void>();
+  #refused = Promise.withResolvers<string>();
   readonly #instanceId = swarmId();
   /** The monotonic time of the first registration. */
   #registeredAt: number | undefined;
@@ -291,7 +290,7 @@ export class Agent implements AsyncDisposable {
       this.#restart.abort(new Error("the session is closed"));
       this.#reporter.connect(undefined);
       this.#managerAddr = undefined;
-      if (registered) this.#session = deferred();
+      if (registered) this.#session = Promise.withResolvers();
     }
     return registered;
   }

@@ -4,23 +4,23 @@
  * nothing; it represents a container that the engine connects itself.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { type Deferred, deferred, Emitter } from "../../base/async.ts";
+import { Emitter } from "../../base/async.ts";
 import type { TaskController } from "../types.ts";
 
 export class Attachments {
   /** Emitted when a task arrives with its addresses. */
   readonly arrivals = new Emitter<void>();
   #assigned = new Map<string, Task>();
-  #waiting = new Map<string, Deferred<Task>>();
+  #waiting = new Map<string, PromiseWithResolvers<Task>>();
   /** Resolved when the container no longer needs its address. */
-  #detached = new Map<string, Deferred<void>>();
+  #detached = new Map<string, PromiseWithResolvers<void>>();
 
   /** Resolves with the task once it is assigned here with its addresses. */
   async wait(id: string, signal: AbortSignal): Promise<Task> {
     const assigned = this.#assigned.get(id);
     if (assigned) return assigned;
     signal.throwIfAborted();
-    const waiter = deferred<Task>();
+    const waiter = Promise.withResolvers<Task>();
     this.#waiting.set(id, waiter);
     const onAbort = () => waiter.reject(signal.reason);
     signal.addEventListener("abort", onAbort, { once: true });
@@ -45,8 +45,8 @@ export class Attachments {
     this.#end(id).resolve();
   }
 
-  #end(id: string): Deferred<void> {
-    const end = this.#detached.get(id) ?? deferred<void>();
+  #end(id: string): PromiseWithResolvers<void> {
+    const end = this.#detached.get(id) ?? Promise.withResolvers<void>();
     this.#detached.set(id, end);
     return end;
   }

@@ -1,5 +1,4 @@
 /** Runs a job for the latest of a series of values, one run at a time, and retries failures with backoff. */
-import { type Deferred, deferred } from "../../base/async.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import { Backoff } from "../../base/time/backoff.ts";
@@ -8,7 +7,7 @@ const retryBackoff = { firstMs: 500, maxMs: 8_000 };
 
 interface Pending<T> {
   readonly value: T;
-  readonly tried: Deferred<void>;
+  readonly tried: PromiseWithResolvers<void>;
 }
 
 export class CoalescingRunner<T> {
@@ -31,7 +30,7 @@ export class CoalescingRunner<T> {
   /** A value that is superseded before its run starts is skipped. */
   set(value: T): void {
     if (this.#closed.signal.aborted) return;
-    this.#next = { value, tried: this.#next?.tried ?? deferred() };
+    this.#next = { value, tried: this.#next?.tried ?? Promise.withResolvers() };
     this.#tried = this.#next.tried.promise;
     void this.#pump();
   }

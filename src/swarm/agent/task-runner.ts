@@ -5,7 +5,7 @@
 import { create, equals, toBinary } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type TaskStatus, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { type Deferred, deferred, orAbort } from "../../base/async.ts";
+import { orAbort } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -37,7 +37,7 @@ export class TaskRunner {
   readonly controller: TaskController;
   #options: TaskRunnerOptions;
   #task: Task;
-  #changed: Deferred<void> = deferred();
+  #changed: PromiseWithResolvers<void> = Promise.withResolvers();
   /** The controller has not received the latest version of the task yet. */
   #stale = false;
   #running: { step: TaskStep; abort: AbortController } | undefined;
@@ -184,7 +184,7 @@ export class TaskRunner {
   }
 
   async #tick(): Promise<void> {
-    this.#changed = deferred();
+    this.#changed = Promise.withResolvers();
     if (this.#stale) {
       this.#stale = false;
       await this.controller.update(this.#task);

@@ -6,7 +6,7 @@ import { clone } from "@bufbuild/protobuf";
 import type { AssignmentsMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
-import { deferred, Emitter, Mutex } from "../../base/async.ts";
+import { Emitter, Mutex } from "../../base/async.ts";
 import { createYielder } from "../../base/yield.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -59,7 +59,7 @@ export class Worker {
   #hasUncontrolled = false;
   #dependencies = new DependencyStore();
   /** Resolves with the first complete assignment set. From then on, a missing secret is an error. */
-  #synced = deferred<void>();
+  #synced = Promise.withResolvers<void>();
   /** The session that delivered the latest assignments. Once it has ended, they may be outdated. */
   #session: AbortSignal | undefined;
   #mutex = new Mutex();
@@ -322,7 +322,7 @@ export class Worker {
   async #dependenciesKnown(task: Task, signal: AbortSignal): Promise<void> {
     // While this daemon was down, a pinned slot may have been released and restored on another node.
     if (!task.startCheck && this.#dependencies.satisfies(task)) return;
-    const aborted = deferred<never>();
+    const aborted = Promise.withResolvers<never>();
     const onAbort = () => aborted.reject(signal.reason);
     signal.addEventListener("abort", onAbort, { once: true });
     try {

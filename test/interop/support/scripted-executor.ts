@@ -4,7 +4,6 @@ import { timestampNow } from "@bufbuild/protobuf/wkt";
 import { LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type EncryptionKey, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { deferred } from "../../../src/base/async.ts";
 import {
   type Dependencies,
   type Executor,
@@ -71,7 +70,7 @@ export class ScriptedExecutor implements Executor {
     const container = task.spec?.runtime.case === "container" ? task.spec.runtime.value : undefined;
     const command = [...(container?.command ?? []), ...(container?.args ?? [])];
     if (command[0] === "reject") throw new TaskRejected("this host refuses");
-    const exited = deferred<number>();
+    const exited = Promise.withResolvers<number>();
     const calls: string[] = [];
     const script: ScriptedTask = { task, dependencies, calls, exit: exited.resolve };
     this.tasks.set(task.id, script);
@@ -89,7 +88,7 @@ export class ScriptedExecutor implements Executor {
       },
       async wait(signal) {
         calls.push("wait");
-        const cut = deferred<never>();
+        const cut = Promise.withResolvers<never>();
         signal.addEventListener("abort", () => cut.reject(signal.reason), { once: true });
         exitCode = await Promise.race([exited.promise, cut.promise]);
         if (exitCode !== 0) throw new TaskFailed(`task: non-zero exit (${exitCode})`, exitCode);

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
-import { deferred, Semaphore } from "../../../src/base/async.ts";
+import { Semaphore } from "../../../src/base/async.ts";
 import { containerDefaults, networkWithDefaults } from "../../../src/engine/defaults.ts";
 import { logWithDefaults } from "../../../src/engine/logs/drivers.ts";
 import { networkCreate } from "../../../src/engine/request-schemas.ts";
@@ -37,7 +37,7 @@ test("default network options, including the two that enable IPv4 and IPv6", () 
 test("slots limit concurrency in FIFO order, and a new limit applies from the next release", async () => {
   let limit = 2;
   const slots = new Semaphore(() => limit);
-  const ends = Array.from({ length: 5 }, () => deferred<void>());
+  const ends = Array.from({ length: 5 }, () => Promise.withResolvers<void>());
   const begun: number[] = [];
   const jobs = ends.map(({ promise }, index) =>
     slots.run(() => {

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
-import { deferred, Emitter } from "../../../src/base/async.ts";
+import { Emitter } from "../../../src/base/async.ts";
 import { notFound, notImplemented, SkeinError } from "../../../src/base/errors.ts";
 import { Histogram } from "../../../src/base/collections/histogram.ts";
 import { hexId } from "../../../src/base/id.ts";
@@ -33,8 +33,8 @@ export class FakeProcess implements StartedProcess {
   readonly input = new PassThrough();
   inputClosed = false;
   readonly #output = new Emitter<OutputChunk>();
-  readonly #exit = deferred<ExitStatus>();
-  readonly #drained = deferred<void>();
+  readonly #exit = Promise.withResolvers<ExitStatus>();
+  readonly #drained = Promise.withResolvers<void>();
   readonly exit = this.#exit.promise;
   readonly io = {
     onOutput: (listener: (chunk: OutputChunk) => void) => this.#output.on(listener),

@@ -17,7 +17,6 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
-import { deferred } from "../../../src/base/async.ts";
 import { populateIfEmpty } from "../../../src/engine/files/populate.ts";
 import { volumeCreate } from "../../../src/engine/request-schemas.ts";
 import { writeCertificates } from "../../support/certificates.ts";
@@ -116,7 +115,7 @@ test("containers share one Mount, made at the first start; the last exit waits f
   assert.deepEqual([plugin.count("Mount"), plugin.count("Unmount")], [1, 0]);
   await assert.rejects(volumes.remove("data", true), { status: 409, message: /volume is in use/ });
 
-  const unmounted = deferred<undefined>();
+  const unmounted = Promise.withResolvers<undefined>();
   plugin.intercept = ({ verb }) => (verb === "Unmount" ? unmounted.promise : undefined);
   let hasEnded = false;
   const ended = containers.wait(second, "not-running").exit.then(() => (hasEnded = true));

@@ -6,7 +6,6 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { deferred } from "../../../src/base/async.ts";
 import { SkeinError } from "../../../src/base/errors.ts";
 import type { Status } from "../../../src/engine/store/container-states.ts";
 import type { Engine, WaitCondition } from "../../../src/engine/types.ts";
@@ -271,7 +270,7 @@ for (const command of ["stop", "kill", "remove"] as const) {
     await using host = await testHost();
     obedient(host);
     const id = await bring(host, "restarting");
-    const gate = deferred<void>();
+    const gate = Promise.withResolvers<void>();
     const { createSandbox } = host.network;
     host.network.createSandbox = async (asked) => {
       await gate.promise;
@@ -296,7 +295,7 @@ for (const command of ["stop", "kill", "remove"] as const) {
 test("a stop also takes effect while an exit is being handled", async () => {
   await using host = await testHost();
   const id = await bring(host, "running", { host: always });
-  const gate = deferred<void>();
+  const gate = Promise.withResolvers<void>();
   const { removeSandbox } = host.network;
   host.network.removeSandbox = async (sandbox) => {
     await gate.promise;
@@ -388,7 +387,7 @@ test("if the process exits during a command, the response reflects the new state
 test("a log follower ends when the process exits, even while its networks are being released", async () => {
   await using host = await testHost();
   const id = await bring(host, "running");
-  const left = deferred<void>();
+  const left = Promise.withResolvers<void>();
   Object.assign(host.engine.network, { removeSandbox: () => left.promise });
   host.runtime.processes.get(id)?.end(0);
   await settle();

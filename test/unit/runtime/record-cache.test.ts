@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
-import { deferred } from "../../../src/base/async.ts";
 import { ImageRecordCache, RecordSet } from "../../../src/runtime/images/record-cache.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
@@ -29,7 +28,7 @@ test("writes are visible in the cache immediately, and the records are listed on
 
 test("a listing that raced with a write is not cached", async () => {
   const { there, names, add } = mirrored("a");
-  const late = deferred<void>();
+  const late = Promise.withResolvers<void>();
   there.answer = late.promise;
   const first = names();
   await add("b");

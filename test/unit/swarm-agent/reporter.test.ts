@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { TaskState, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { deferred } from "../../../src/base/async.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { Reporter, type StatusUpdate } from "../../../src/swarm/agent/reporter.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
@@ -13,9 +12,9 @@ const turn = () => new Promise((resolve) => setImmediate(resolve));
 
 /** A session whose calls the test completes manually. */
 function session() {
-  const calls: { updates: string; answer: ReturnType<typeof deferred<void>> }[] = [];
+  const calls: { updates: string; answer: ReturnType<typeof Promise.withResolvers<void>> }[] = [];
   const send = (updates: StatusUpdate[]) => {
-    const answer = deferred<void>();
+    const answer = Promise.withResolvers<void>();
     calls.push({ updates: text(updates), answer });
     return answer.promise;
   };

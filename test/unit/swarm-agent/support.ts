@@ -15,7 +15,7 @@ import {
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Node, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { type EncryptionKey, NodeDescriptionSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { AsyncQueue, deferred } from "../../../src/base/async.ts";
+import { AsyncQueue } from "../../../src/base/async.ts";
 import type { GrpcClient } from "../../../src/base/grpc/grpc.ts";
 import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import type { StatusUpdate } from "../../../src/swarm/agent/reporter.ts";
@@ -26,7 +26,7 @@ import { type Dependencies, type Executor, type TaskController, TaskRejected } f
 export class FakeController implements TaskController {
   readonly calls: string[] = [];
   readonly dependencies: Dependencies | undefined;
-  #gates = new Map<string, ReturnType<typeof deferred<void>>>();
+  #gates = new Map<string, ReturnType<typeof Promise.withResolvers<void>>>();
 
   constructor(dependencies?: Dependencies) {
     this.dependencies = dependencies;
@@ -34,7 +34,7 @@ export class FakeController implements TaskController {
   }
 
   gate(name: string) {
-    const gate = deferred<void>();
+    const gate = Promise.withResolvers<void>();
     this.#gates.set(name, gate);
     return gate;
   }
@@ -53,7 +53,7 @@ export class FakeController implements TaskController {
     this.calls.push(name);
     const gate = this.#gates.get(name);
     if (!gate) return;
-    const aborted = deferred<never>();
+    const aborted = Promise.withResolvers<never>();
     signal?.addEventListener("abort", () => {
       this.calls.push(`${name} cut`);
       aborted.reject(signal.reason);

@@ -7,7 +7,7 @@ import { afterEach, describe, it } from "node:test";
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { Dispatcher } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.js";
-import { AsyncQueue, deferred } from "../../../src/base/async.ts";
+import { AsyncQueue } from "../../../src/base/async.ts";
 import { type Clock, systemClock } from "../../../src/base/time/clock.ts";
 import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
@@ -296,9 +296,9 @@ describe("the response to a join", () => {
     closers.push(manager.close);
     const clock = new VirtualClock(Date.now());
     const { executor, joinAt, node } = startNode(undefined, clock);
-    const calls = new AsyncQueue<{ addresses: number; end: ReturnType<typeof deferred<void>> }>();
+    const calls = new AsyncQueue<{ addresses: number; end: ReturnType<typeof Promise.withResolvers<void>> }>();
     executor.configure = ({ attachments }) => {
-      const end = deferred<void>();
+      const end = Promise.withResolvers<void>();
       calls.push({ addresses: attachments.length, end });
       return end.promise;
     };
@@ -321,7 +321,7 @@ describe("the response to a join", () => {
   });
 
   it("waits for an address on ingress that comes after the registration", async () => {
-    const address = deferred<void>();
+    const address = Promise.withResolvers<void>();
     const { first, nextCall, isAnsweredIn } = await registered({ address: address.promise });
     first.end.resolve();
     assert.equal(await isAnsweredIn(500), false);
@@ -334,7 +334,7 @@ describe("the response to a join", () => {
   });
 
   it("comes after a second in a swarm without ingress", async () => {
-    const { first, isAnsweredIn } = await registered({ address: deferred<void>().promise });
+    const { first, isAnsweredIn } = await registered({ address: Promise.withResolvers<void>().promise });
     first.end.resolve();
     assert.equal(await isAnsweredIn(1_000), true);
   });

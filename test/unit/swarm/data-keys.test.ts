@@ -7,7 +7,6 @@ import { randomBytes } from "node:crypto";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { SecretSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { deferred } from "../../../src/base/async.ts";
 import { sleep } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { DataKey } from "../../../src/swarm/ca/files.ts";
@@ -293,7 +292,7 @@ test("after a crash at any step of a key rotation, the next leader finishes it a
 
 /** Delays the first transaction that writes this value. */
 function heldUp(world: World, name: string) {
-  const [arrived, release] = [deferred<void>(), deferred<void>()];
+  const [arrived, release] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   world.etcd.gate = ({ success }) => {
     const writes = success.some(({ request }) => {
       return request.case === "requestPut" && Buffer.from(request.value.key).toString().endsWith(`/${name}`);

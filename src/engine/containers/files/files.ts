@@ -9,7 +9,6 @@
  * start, because two writable mounts of the same layers would lose writes.
  */
 import { posix } from "node:path";
-import { deferred } from "../../../base/async.ts";
 import { errnoOf, notFound, SkeinError } from "../../../base/errors.ts";
 import { hasNetworkFsIn, maySeeNetworkFs } from "../../../kernel/mounts/network-fs.ts";
 import { bindMount, makeReadOnly, unmount } from "../../../kernel/mounts/mount.ts";
@@ -96,7 +95,7 @@ async function withFiles<T>(
 
 /** Resolves as soon as the root file system is open, before `use` finishes. */
 async function opened<T>(open: (use: Use<T>) => Promise<T>, use: Use<T>): Promise<{ done: Promise<T> }> {
-  const isOpen = deferred<void>();
+  const isOpen = Promise.withResolvers<void>();
   const done = open((inRoot) => {
     isOpen.resolve();
     return use(inRoot);

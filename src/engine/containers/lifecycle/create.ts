@@ -3,7 +3,6 @@
  * back, as in Docker: another container may already use them.
  */
 import { isIP } from "node:net";
-import { deferred } from "../../../base/async.ts";
 import { createTickQueue } from "../../../base/yield.ts";
 import { cpuPlatform } from "../../../base/cpu-level.ts";
 import { conflict, invalid, messageOf, notFound } from "../../../base/errors.ts";
@@ -243,7 +242,7 @@ async function build(
     await ctx.volumes.durable(name);
     await ctx.volumes.filled(name);
   }
-  const recorded = deferred<void>();
+  const recorded = Promise.withResolvers<void>();
   try {
     // A plugin's volume is populated at the first start. Until then, another node may have it mounted.
     const isDue = (mount: MountPoint) => mount.copyUp && !mount.driver;

@@ -7,7 +7,7 @@
  *             start again ◀── delay ◀── restarting ◀── decision ◀── networks released, log closed
  */
 
-import { deferred, orAbort } from "../../../base/async.ts";
+import { orAbort } from "../../../base/async.ts";
 import { conflict, messageOf, SkeinError } from "../../../base/errors.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
 import type { ExitStatus, StartedProcess } from "../../../runtime/types.ts";
@@ -138,7 +138,7 @@ export async function startNow(
  */
 export async function launched(ctx: EngineContext, container: Container): Promise<void> {
   if (!container.isLaunching) return;
-  const over = deferred<void>();
+  const over = Promise.withResolvers<void>();
   using limit = timeLimit(ctx.clock, LAUNCH_WAIT_MS);
   const stopListening = container.runs.on(() => over.resolve());
   await orAbort(over.promise, limit.signal).catch(() => {});
@@ -171,7 +171,7 @@ export function watch(ctx: EngineContext, container: Container, process: Started
   const backpressure = new Backpressure(process.io);
   const run: ContainerRun = {
     process,
-    over: deferred(),
+    over: Promise.withResolvers(),
     backpressure,
     logBuffer: new LogWriteBuffer(container.log, backpressure),
     logged: container.log.notifier.run,

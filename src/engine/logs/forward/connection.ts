@@ -6,7 +6,6 @@ import { readFileSync } from "node:fs";
 import net from "node:net";
 import { setImmediate as breathe, setTimeout as sleep } from "node:timers/promises";
 import tls from "node:tls";
-import { deferred } from "../../../base/async.ts";
 import { errnoOf } from "../../../base/errors.ts";
 import { keepAlive } from "../../../base/net/keep-alive.ts";
 import { systemClock } from "../../../base/time/clock.ts";
@@ -91,7 +90,7 @@ function streamLink(socket: net.Socket): ReceiverLink {
   });
   /** Waits for `work`, but rejects if the connection is lost. */
   const whileOpen = async (work: Promise<void>): Promise<void> => {
-    const over = deferred<never>();
+    const over = Promise.withResolvers<never>();
     const fail = () => over.reject(end.signal.reason);
     if (end.signal.aborted) fail();
     end.signal.addEventListener("abort", fail);
@@ -104,10 +103,10 @@ function streamLink(socket: net.Socket): ReceiverLink {
   return {
     lost: end.signal,
     async send({ parts, confirmed, confirmMs = ACK_TIMEOUT_MS }) {
-      const ack = deferred<void>();
+      const ack = Promise.withResolvers<void>();
       received = Buffer.alloc(0);
       listen = confirmed && (() => confirmed(received) && ack.resolve());
-      const written = deferred<void>();
+      const written = Promise.withResolvers<void>();
       socket.write(Buffer.concat(parts), (error) => (error ? written.reject(error) : written.resolve()));
       await whileOpen(written.promise);
       if (confirmed) await withinMs(confirmMs, whileOpen(ack.promise));

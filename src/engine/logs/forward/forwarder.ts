@@ -9,7 +9,7 @@
  * Delivery is at least once: after a broken connection or a daemon restart, sending resumes after the last settled
  * line.
  */
-import { deferred, Emitter } from "../../../base/async.ts";
+import { Emitter } from "../../../base/async.ts";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
 import { readFileIfAny, writeFileAtomicNoSync } from "../../../base/storage/file.ts";
@@ -50,7 +50,7 @@ export class LogForwarder implements Disposable {
   readonly #sink: Sink;
   readonly #tail: Tail;
   readonly #stop = new AbortController();
-  readonly #empty = deferred<void>();
+  readonly #empty = Promise.withResolvers<void>();
   #pieces = new PartialLines();
   #link: { readonly link: ReceiverLink; readonly since: number } | undefined;
   /** Batches that were sent but may not have been received. */

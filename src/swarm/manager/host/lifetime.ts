@@ -1,11 +1,10 @@
 /** Coordinates a manager's shutdown: it is closed only once, and its parts stop in the reverse order of their start. */
-import { deferred } from "../../../base/async.ts";
 import { unavailable } from "../../../base/errors.ts";
 
 export class ManagerLifetime {
   readonly #undo = new AsyncDisposableStack();
   readonly #closing = new AbortController();
-  readonly #failed = deferred<never>();
+  readonly #failed = Promise.withResolvers<never>();
   #closed: Promise<void> | undefined;
 
   constructor() {
