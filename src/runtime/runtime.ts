@@ -8,7 +8,8 @@ import { grpcCodeOf, status } from "../base/grpc/grpc.ts";
 import type { Logger } from "../base/log.ts";
 import { fileIdentity } from "../base/process/programs.ts";
 import { makeDirectory } from "../base/storage/file.ts";
-import { sleep, systemClock } from "../base/time/clock.ts";
+import { systemClock } from "../base/time/clock.ts";
+import { retryOnError } from "../base/time/repeat.ts";
 import { mountWith, unmountAsync, withRootOf } from "../kernel/mounts/mount.ts";
 import {
   cgroupTrees,
@@ -327,18 +328,15 @@ class ContainerdRuntime implements Runtime {
     const { all = false, execId = "" } = options;
     const deadline = systemClock.steady() + RECONNECT_TIMEOUT_MS;
     await this.#call(async (call) => {
-      for (;;) {
-        try {
-          return await this.#signals.run(() =>
-            this.#containerd.tasks.kill({ containerId: id, execId, signal, all }, call),
-          );
-        } catch (error) {
-          if (execId === "" && isRuntimeMissing(error)) return await this.#containers.signalDirectly(id, signal, all);
-          if (grpcCodeOf(error) !== status.UNAVAILABLE || this.#disposed || systemClock.steady() > deadline)
-            throw error;
-          await sleep(systemClock, 50);
-        }
-      }
+      const kill = () => this.#containerd.tasks.kill({ containerId: id, execId, signal, all }, call);
+      const shouldRetry = (error: unknown) =>
+        grpcCodeOf(error) === status.UNAVAILABLE && !this.#disposed && systemClock.steady() <= deadline;
+      const attempt = () =>
+        this.#signals.run(kill).catch((error) => {
+          if (execId === "" && isRuntimeMissing(error)) return this.#containers.signalDirectly(id, signal, all);
+          throw error;
+        });
+      await retryOnError<unknown>(attempt, { clock: systemClock, delayMs: 50, shouldRetry });
     });
   }
 

@@ -1,4 +1,5 @@
 /** The messages that wait for delivery, and when each receiver is tried next. Pure. */
+import { backoffDelay } from "../../base/time/backoff.ts";
 import type { AlertDelivery, AlertMessage, AlertReceiver, AlertState } from "../../swarm/alert-records.ts";
 import { messageWith } from "./messages.ts";
 import { postedReports } from "./tracker.ts";
@@ -6,8 +7,7 @@ import { postedReports } from "./tracker.ts";
 export const MONITOR_PING_MS = 60_000;
 /** A message that a receiver has not accepted within this time is dropped. */
 const GIVE_UP_MS = 3_600_000;
-const FIRST_RETRY_MS = 10_000;
-const MAX_RETRY_MS = 300_000;
+const retryBackoff = { firstMs: 10_000, maxMs: 300_000 };
 const MAX_QUEUED = 20;
 
 export const noFailures: AlertDelivery = { failures: 0, error: "", waitMs: 0 };
@@ -59,7 +59,7 @@ export function withAttempt(
 ): AlertState {
   if (failure) {
     const failures = (state.deliveries[id]?.failures ?? 0) + 1;
-    const backoffMs = Math.min(FIRST_RETRY_MS * 2 ** (failures - 1), MAX_RETRY_MS);
+    const backoffMs = backoffDelay(retryBackoff, failures - 1);
     const waitMs = message ? Math.min(Math.max(backoffMs, failure.retryAfterMs ?? 0), GIVE_UP_MS) : 0;
     return { ...state, deliveries: { ...state.deliveries, [id]: { failures, error: failure.error, waitMs } } };
   }

@@ -8,6 +8,7 @@ import { messageOf, SkeinError } from "../../base/errors.ts";
 import { str, struct } from "../../base/go-json.ts";
 import { Backoff } from "../../base/time/backoff.ts";
 import { type Clock, timeLimit } from "../../base/time/clock.ts";
+import { retryOnError } from "../../base/time/repeat.ts";
 
 export type PluginAddress =
   | { readonly path: string }
@@ -64,15 +65,17 @@ async function dialPatiently({ name, address, clock, signal }: PluginEndpoint): 
   using limit = timeLimit(clock, CONNECT_TIMEOUT_MS, signal);
   const backoff = new Backoff(clock, connectBackoff);
   let reason = "the connection timed out";
-  while (!limit.signal.aborted) {
-    try {
-      return await dialPlugin(address(), limit.signal);
-    } catch (error) {
-      if (!limit.signal.aborted) reason = messageOf(error);
-      await backoff.wait(limit.signal).catch(() => {});
-    }
-  }
-  throw new PluginUnreachable(`plugin ${name} is not reachable: ${reason}`);
+  return await retryOnError(() => dialPlugin(address(), limit.signal), {
+    clock,
+    signal: limit.signal,
+    delayMs: () => backoff.next(),
+    shouldRetry: () => !limit.signal.aborted,
+    onRetry: (error) => {
+      reason = messageOf(error);
+    },
+  }).catch(() => {
+    throw new PluginUnreachable(`plugin ${name} is not reachable: ${reason}`);
+  });
 }
 
 async function post(socket: Socket, method: string, body: object, signal: AbortSignal) {

@@ -12,6 +12,7 @@ import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { Backoff } from "../../base/time/backoff.ts";
+import { retryOnError } from "../../base/time/repeat.ts";
 import { isStateful } from "../volumes/storage.ts";
 import type { Executor, TaskController } from "../types.ts";
 import { assignmentChanges } from "./assignments.ts";
@@ -358,17 +359,19 @@ export class Worker {
     const { clock, log } = this.#options;
     const { signal } = this.#closing;
     const backoff = new Backoff(clock, removeBackoff);
-    while (!signal.aborted) {
-      try {
-        await runner.remove(signal, options);
-        this.#delete(runner.task.id);
-        return;
-      } catch (error) {
-        if (signal.aborted) return;
-        log.warn("failed to remove a task; retrying", { task: runner.task.id, error });
-      }
-      await backoff.wait(signal).catch(() => {});
-    }
+    const remove = async () => {
+      signal.throwIfAborted();
+      await runner.remove(signal, options);
+      this.#delete(runner.task.id);
+    };
+    // Only a shutdown ends the attempts.
+    await retryOnError(remove, {
+      clock,
+      signal,
+      delayMs: () => backoff.next(),
+      shouldRetry: () => !signal.aborted,
+      onRetry: (error) => log.warn("failed to remove a task; retrying", { task: runner.task.id, error }),
+    }).catch(() => {});
   }
 }
 

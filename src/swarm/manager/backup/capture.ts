@@ -14,7 +14,8 @@ import { isDeepStrictEqual } from "node:util";
 import { errnoOf, unavailable } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
 import { TEMPORARY_SUFFIX } from "../../../base/storage/file.ts";
-import { type Clock, sleep, timeLimit } from "../../../base/time/clock.ts";
+import { type Clock, timeLimit } from "../../../base/time/clock.ts";
+import { retryOnError } from "../../../base/time/repeat.ts";
 import { hasLockedKeys, readCredentials } from "../../ca/files.ts";
 import type { EtcdClient } from "../../store/etcd/client.ts";
 import { readStoreCopy } from "../store-copy.ts";
@@ -96,15 +97,15 @@ async function saveDatabase({ client, clock }: CaptureOptions, path: string, sig
 async function flushLog({ client, clock, quorumWaitMs }: CaptureOptions, signal: AbortSignal): Promise<boolean> {
   const request = { key: new TextEncoder().encode("/skein-backup"), value: new Uint8Array() };
   const deadline = clock.steady() + (quorumWaitMs ?? QUORUM_WAIT_MS);
-  for (;;) {
-    try {
-      for (let n = 0; n < 2; n++) await client().kv.put(request, { signal, timeoutMs: CALL_TIMEOUT_MS });
-      return true;
-    } catch {
-      if (clock.steady() >= deadline) return false;
-    }
-    await sleep(clock, RETRY_MS, signal);
-  }
+  const write = async () => {
+    for (let n = 0; n < 2; n++) await client().kv.put(request, { signal, timeoutMs: CALL_TIMEOUT_MS });
+    return true;
+  };
+  const shouldRetry = () => clock.steady() < deadline;
+  return await retryOnError(write, { clock, delayMs: RETRY_MS, signal, shouldRetry }).catch(() => {
+    signal.throwIfAborted();
+    return false;
+  });
 }
 
 /**
