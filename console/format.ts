@@ -2,35 +2,28 @@
  * Formats numbers and times for display. Pure. It avoids `Intl`, whose locale data takes longer to load than the first
  * render.
  */
+import { inLargestUnit } from "../src/base/size.ts";
+import { ago as age } from "../src/base/time/duration.ts";
+
 /** Adds thousands separators: "30,000". */
 export const number = (n: number): string => String(n).replace(/\B(?=(?:\d{3})+$)/g, ",");
 
 export const count = (n: number, one: string, many = `${one}s`): string => `${number(n)} ${n === 1 ? one : many}`;
 
-export function ago(ms: number): string {
-  const seconds = Math.max(0, Math.round(ms / 1000));
-  if (seconds < 5) return "now";
-  if (seconds < 60) return `${seconds} s`;
-  if (seconds < 3600) return `${Math.floor(seconds / 60)} min`;
-  return seconds < 48 * 3600 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86_400)} d`;
-}
+export const ago = (ms: number): string => (ms < 4_500 ? "now" : age(ms));
 
 /** Formats the local time as "14:05:09". */
 export const clock = (time: number): string => new Date(time).toTimeString().slice(0, 8);
 
 export function bytes(n: number): string {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-  let at = 0;
-  for (; n >= 1024 && at < units.length - 1; at++) n /= 1024;
-  return `${n >= 10 || at === 0 ? Math.round(n) : n.toFixed(1)} ${units[at]}`;
+  const { value, unit } = inLargestUnit(n);
+  return `${value >= 10 || unit === "B" ? Math.round(value) : value.toFixed(1)} ${unit}`;
 }
 
 /** Formats a size without rounding, so that different sizes never look alike. */
 export function exactBytes(n: number): string {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-  let at = 0;
-  for (; n >= 1024 && n % 1024 === 0 && at < units.length - 1; at++) n /= 1024;
-  return `${number(n)} ${units[at]}`;
+  const { value, unit } = inLargestUnit(n, true);
+  return `${number(value)} ${unit}`;
 }
 
 /** Formats a duration without rounding: "500 ms", "90 s", "2 min". */

@@ -10,7 +10,7 @@ export function Ago({ at }: { readonly at: number }) {
   const [, tick] = useState(0);
   const age = Date.now() - at;
   useEffect(() => {
-    const timer = setTimeout(() => tick((n) => n + 1), age < 60_000 ? 5_000 : 30_000);
+    const timer = setTimeout(() => tick((n) => n + 1), age < 120_000 ? 5_000 : 30_000);
     return () => clearTimeout(timer);
   });
   if (at <= 0) return null;

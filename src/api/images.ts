@@ -4,6 +4,7 @@ import { invalid, notImplemented } from "../base/errors.ts";
 import { optional, str, struct } from "../base/go-json.ts";
 import { KEEP_TAG_HEADER, splitReference, withTag } from "../base/image-reference.ts";
 import { normalPlatform, type Platform, parsePlatform } from "../base/platform.ts";
+import { compareVersions } from "../base/process/programs.ts";
 import { applyChanges } from "../builder/plan/changes.ts";
 import { openUrl } from "../builder/run/fetch.ts";
 import { containerConfig } from "../engine/request-schemas.ts";
@@ -12,7 +13,6 @@ import type { RegistryAuth } from "../runtime/types.ts";
 import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import { type ApiRequest, parseJson } from "./http/request.ts";
 import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
-import { compareApiVersions } from "./http/version.ts";
 import { imageSince152 } from "./removed-fields.ts";
 
 const authShape = struct({
@@ -135,15 +135,15 @@ function asOf(version: string, document: Json): Json {
     // API 1.45 removed this field, but Compose 1 reads it at every version and crashes without it when it recreates a
     // container.
     ContainerConfig: rest.Config,
-    ...(compareApiVersions(version, "1.44") < 0 && { VirtualSize }),
-    ...(compareApiVersions(version, "1.45") < 0 && { Container }),
+    ...(compareVersions(version, "1.44") < 0 && { VirtualSize }),
+    ...(compareVersions(version, "1.45") < 0 && { Container }),
   };
 }
 
 /** Adapts an image list entry to the API version. "VirtualSize" has long been equal to "Size". */
 export const sizesAsOf = (version: string, image: Json): Json => ({
   ...image,
-  ...(compareApiVersions(version, "1.44") < 0 && { VirtualSize: image.Size }),
+  ...(compareVersions(version, "1.44") < 0 && { VirtualSize: image.Size }),
 });
 
 export function imageRoutes(engine: Engine): ApiRoute[] {
@@ -153,10 +153,10 @@ export function imageRoutes(engine: Engine): ApiRoute[] {
       const options = {
         filters: query.filters(),
         sharedSize: query.bool("shared-size"),
-        manifests: query.bool("manifests") && compareApiVersions(version, "1.47") >= 0,
+        manifests: query.bool("manifests") && compareVersions(version, "1.47") >= 0,
       };
       // The `identity` parameter is only validated, because no image has a verified identity to report.
-      if (compareApiVersions(version, "1.54") >= 0 && query.bool("identity") && !options.manifests) {
+      if (compareVersions(version, "1.54") >= 0 && query.bool("identity") && !options.manifests) {
         throw invalid("conflicting options: identity requires manifests=1");
       }
       return json((await images.list(options)).map((image) => sizesAsOf(version, image)));
@@ -174,7 +174,7 @@ export function imageRoutes(engine: Engine): ApiRoute[] {
     }),
     route("GET", "/images/:name*/json", async (request) => {
       const { platform } = platformIn(request);
-      const manifests = request.query.bool("manifests") && compareApiVersions(request.version, "1.48") >= 0;
+      const manifests = request.query.bool("manifests") && compareVersions(request.version, "1.48") >= 0;
       if (platform && manifests) {
         throw invalid("conflicting options: manifests and platform options cannot both be set");
       }

@@ -6,13 +6,13 @@ import { diskUsage } from "./disk-usage.ts";
 import { eventsReply } from "./events.ts";
 import { json, text } from "./http/reply.ts";
 import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
-import { compareApiVersions } from "./http/version.ts";
 import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 import { warningOf } from "../diagnostics/health/findings.ts";
 import type { Finding } from "../diagnostics/health/types.ts";
 import { nz } from "./swarm/convert/render.ts";
 import { swarmInfo } from "./swarm/info.ts";
 import { readText } from "../base/storage/file.ts";
+import { compareVersions } from "../base/process/programs.ts";
 
 const credentials = struct({ username: str, password: str, serveraddress: str, identitytoken: str });
 
@@ -46,7 +46,7 @@ async function info(engine: Engine, diagnostics: Diagnostics): Promise<Json> {
 
 /** Adds the fields that later API versions removed, for clients of older versions. */
 function infoAsOf(version: string, info: Json): Json {
-  const before = (limit: string) => compareApiVersions(version, limit) < 0;
+  const before = (limit: string) => compareVersions(version, limit) < 0;
   const { CDISpecDirs, DiscoveredDevices, FirewallBackend, ...older } = info;
   return {
     ...older,

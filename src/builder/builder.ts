@@ -25,7 +25,7 @@ import { ResolvedSources } from "./cache/resolved-sources.ts";
 import { type CheckJob, checkAll, checkOptionsOf, findings, problemOf, violation } from "./check.ts";
 import { Contexts, contextFiles, ignoredIn, usedBy } from "./context.ts";
 import type { ParsedDockerfile } from "./dockerfile/commands.ts";
-import { decodeText } from "./dockerfile/encoding.ts";
+import { decodeText } from "../base/text-encoding.ts";
 import { MAX_DOCKERFILE } from "./dockerfile/lines.ts";
 import { parseDockerfile } from "./dockerfile/parse.ts";
 import { aboutRule, ruleUrl } from "./dockerfile/rules.ts";

@@ -2,7 +2,7 @@
 
 import type { Readable } from "node:stream";
 import { messageOf, notFound } from "../base/errors.ts";
-import { decodeText } from "./dockerfile/encoding.ts";
+import { decodeText } from "../base/text-encoding.ts";
 import { rawOf } from "../runtime/paths/byte-paths.ts";
 import { ignoreLines } from "./files/patterns.ts";
 import { Tree } from "../runtime/paths/tree.ts";

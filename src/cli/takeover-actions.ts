@@ -1,13 +1,13 @@
 /** Runs the steps of `skein takeover` in a terminal: it asks for confirmation, and prints progress and reports. */
 import { invalid, SkeinError } from "../base/errors.ts";
 import { back, check, finish, prepare, run, type TakeoverUser, units } from "../takeover/commands.ts";
-import { byteCountText } from "../takeover/output.ts";
 import type { TakeoverReport } from "../takeover/preflight.ts";
 import { confirmChange } from "./confirm.ts";
 import { reportError } from "./errors.ts";
 import { readSecret } from "./secret-input.ts";
 import { fields } from "./show/table.ts";
 import { count } from "../base/text.ts";
+import { formatSize } from "../base/size.ts";
 import { writeStderr, writeStdout } from "./output.ts";
 
 export type TakeoverVerb = "check" | "prepare" | "run" | "back" | "finish" | "units";
@@ -33,7 +33,7 @@ function reportText(report: TakeoverReport): string {
     ],
     ["Carried over", objects.join(", ")],
     ["Settings", report.settings.join(", ")],
-    ["Space", `up to ${byteCountText(space.needed)} in ${space.path}; ${byteCountText(space.available)} available`],
+    ["Space", `up to ${formatSize(space.needed)} in ${space.path}; ${formatSize(space.available)} available`],
     ["Volumes", counts.volumes > 0 ? report.volumes : ""],
     ["Restarted once", restarts.containers.join(", ") || "no container"],
     ["Replaced tasks", restarts.tasks.join(", ")],

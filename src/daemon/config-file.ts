@@ -1,6 +1,7 @@
 /** Decodes a configuration file (`skeind.json` or Docker's `daemon.json`) and converts its values to flag syntax. */
 import { invalid, messageOf } from "../base/errors.ts";
 import { isObject } from "../base/collections/object.ts";
+import { decodeText } from "../base/text-encoding.ts";
 import { parseBool } from "../engine/values.ts";
 import { type FixedSetting, fixedSettings } from "./docker-settings.ts";
 import { type Setting, settings } from "./settings-table.ts";
@@ -14,22 +15,10 @@ export const isFixed = (setting: Known): setting is FixedSetting => "accepted" i
 export const settingNamed = (name: string): Known | undefined =>
   [...settings, ...fixedSettings].find((setting) => setting.name === name || setting.alias === name);
 
-const marks: readonly (readonly [string, readonly number[]])[] = [
-  ["utf-8", [0xef, 0xbb, 0xbf]],
-  ["utf-16le", [0xff, 0xfe]],
-  ["utf-16be", [0xfe, 0xff]],
-];
-
 /** Decodes a file according to its byte order mark, as Docker does. The default is UTF-8. */
 export function decodeConfigText(bytes: Uint8Array, path: string): string {
-  const marked = marks.find(([, mark]) => mark.every((byte, at) => bytes[at] === byte));
-  let text: string;
-  try {
-    text = new TextDecoder(marked?.[0] ?? "utf-8", { fatal: true }).decode(bytes);
-  } catch {
-    const what = marked?.[0].toUpperCase() ?? "UTF-8";
-    throw invalid(`${path}: this is not ${what}: save the file as UTF-8`);
-  }
+  const text = decodeText(Buffer.from(bytes)).replace(/^\uFEFF/, "");
+  if (!text.isWellFormed()) throw invalid(`${path}: this is not UTF-8: save the file as UTF-8`);
   if (text.includes("\0")) throw invalid(`${path}: its encoding is not known: save the file as UTF-8`);
   return text;
 }

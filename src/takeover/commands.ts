@@ -7,6 +7,7 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, forbidden, invalid, SkeinError } from "../base/errors.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
+import { formatSize } from "../base/size.ts";
 import { providesDockerUnits } from "../daemon/docker-units.ts";
 import { hideFromDockerPaths, isInSharedDirectory, showAtDockerPaths } from "../engine/former-docker-root.ts";
 import { disableCoreDumps } from "../kernel/process/core-dump.ts";
@@ -37,7 +38,7 @@ import {
   writeImageIds,
   writeJournal,
 } from "./journal.ts";
-import { byteCountText, type TakeoverOutput } from "./output.ts";
+import type { TakeoverOutput } from "./output.ts";
 import { checkReturn, checkTakeover, type TakeoverPreflight, type TakeoverReport } from "./preflight.ts";
 import { dockerSetting, dockerSettings } from "./settings.ts";
 import { convert, type TakeoverContext, undoConversion } from "./steps.ts";
@@ -300,7 +301,7 @@ export async function finish(request: TakeoverRequest): Promise<void> {
   const covered = obsolete.filter(isCovered);
   const others = obsolete.filter((path) => !isCovered(path));
   const list = async (paths: readonly string[]) => {
-    for (const path of paths) user.say(`remove  ${path} (${byteCountText(await layerSize(path))})`);
+    for (const path of paths) user.say(`remove  ${path} (${formatSize(await layerSize(path))})`);
   };
   await uncovered(() => list(covered));
   await list(others);

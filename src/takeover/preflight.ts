@@ -19,6 +19,7 @@ import { dockerLayers, type LayerLocator, logFiles, skeinLayers } from "./host/l
 import { movablePlugins, pluginsOf } from "./host/plugins.ts";
 import { pluginFindings } from "./plugin-findings.ts";
 import { realPath } from "../base/storage/file.ts";
+import { formatSize } from "../base/size.ts";
 import { mountPointsIn } from "../kernel/mounts/mount.ts";
 import { withRuntime } from "./host/skein-state.ts";
 import { storedInventory } from "./host/stored-objects.ts";
@@ -26,7 +27,6 @@ import { type EngineRoot, volumeHasFiles, isVolume, straysOf, volumesOf } from "
 import { encryptionFindings, takeoverHostFindings, localDataOf, stateFindings } from "./host-findings.ts";
 import { type Inventory, type InventoryImage, listImages, inspectedName, takeInventory } from "./inventory.ts";
 import { readImageIds, type TakeoverJournal } from "./journal.ts";
-import { byteCountText } from "./output.ts";
 import { listServices, rehearseDevices, rehearseImages, rehearseServiceMounts, rehearseStarts } from "./rehearsal.ts";
 import { changedSettings, dockerSettings, planSettings, type SettingsPlan } from "./settings.ts";
 import { refuse, warn } from "./swarm/findings.ts";
@@ -118,7 +118,7 @@ async function reportOf(survey: Survey): Promise<Omit<TakeoverReport, "settings"
     findings.push(
       refuse(
         target.root,
-        `${byteCountText(needed)} are needed, and ${byteCountText(available)} are available`,
+        `${formatSize(needed)} are needed, and ${formatSize(available)} are available`,
         "remove unused images, or add space",
       ),
     );

@@ -3,8 +3,8 @@ import type { IncomingHttpHeaders } from "node:http";
 import { Readable } from "node:stream";
 import { invalid, SkeinError } from "../../base/errors.ts";
 import type { Decoder } from "../../base/go-json.ts";
+import { compareVersions } from "../../base/process/programs.ts";
 import type { Filters } from "../../engine/types.ts";
-import { compareApiVersions } from "./version.ts";
 
 /** Limit for bodies that are parsed in memory, well above any env file. Archives are streamed and not limited. */
 export const MAX_JSON_BODY = 16 * 1024 * 1024;
@@ -54,7 +54,7 @@ export class ApiRequest<P extends string = string> {
   }
 
   atLeast(version: string): boolean {
-    return compareApiVersions(this.version, version) >= 0;
+    return compareVersions(this.version, version) >= 0;
   }
 
   /**

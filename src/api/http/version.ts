@@ -1,18 +1,12 @@
 /** Engine API versions: the supported range, and the version prefix of request paths. */
 import { invalid } from "../../base/errors.ts";
+import { compareVersions } from "../../base/process/programs.ts";
 
 /** The newest and oldest supported Engine API versions. CLI 29 supports up to 1.55. */
 export const MAX_API = "1.55";
 export const MIN_API = "1.24";
 /** The Docker Engine release that has this API. Clients compare it with the releases that they support. */
 export const DOCKER_RELEASE = "29.7.2";
-
-/** Compares "1.9" and "1.24" as versions: negative, zero or positive. */
-export function compareApiVersions(a: string, b: string): number {
-  const [aMajor = 0, aMinor = 0] = a.split(".").map(Number);
-  const [bMajor = 0, bMinor = 0] = b.split(".").map(Number);
-  return aMajor - bMajor || aMinor - bMinor;
-}
 
 /** Splits "/v1.47/containers/json"; a path without prefix means the newest version. */
 export function splitVersion(path: string): { version: string; path: string; versioned: boolean } {
@@ -23,13 +17,13 @@ export function splitVersion(path: string): { version: string; path: string; ver
 
 /** Throws Docker's error for a client that is too old or too new. */
 export function checkVersion(version: string): void {
-  if (compareApiVersions(version, MIN_API) < 0) {
+  if (compareVersions(version, MIN_API) < 0) {
     throw invalid(
       `client version ${version} is too old. Minimum supported API version is ${MIN_API}, ` +
         "please upgrade your client to a newer version",
     );
   }
-  if (compareApiVersions(version, MAX_API) > 0) {
+  if (compareVersions(version, MAX_API) > 0) {
     throw invalid(`client version ${version} is too new. Maximum supported API version is ${MAX_API}`);
   }
 }

@@ -2,7 +2,7 @@
 import { posix } from "node:path";
 import type { Readable } from "node:stream";
 import { invalid } from "../../base/errors.ts";
-import { decodeText } from "../dockerfile/encoding.ts";
+import { decodeText } from "../../base/text-encoding.ts";
 import type { BuildEvent, BuildRequest, BuiltImage, Context, Files } from "../types.ts";
 import { attributesWithPrefix, type FrontendAttributes } from "./attributes.ts";
 import { uploadOf } from "./client.ts";

@@ -3,7 +3,7 @@
  * The rules and messages are BuildKit's (`frontend/dockerfile/parser`). Pure.
  */
 import { invalid, SkeinError } from "../../base/errors.ts";
-import { encodingProblem } from "./encoding.ts";
+import { encodingProblem } from "../../base/text-encoding.ts";
 import { expandWords } from "./expand.ts";
 
 export interface HereDocument {

@@ -1,7 +1,7 @@
 /** File name patterns for .dockerignore, `--exclude` and COPY sources. Pure. */
 import { posix } from "node:path";
 import { invalid } from "../../base/errors.ts";
-import { encodingProblem } from "../dockerfile/encoding.ts";
+import { encodingProblem } from "../../base/text-encoding.ts";
 import { type Raw, displayPath } from "../../runtime/paths/byte-paths.ts";
 import { globMatcher, type GlobMatcher, matchingBudget } from "./glob.ts";
 

@@ -3,10 +3,9 @@
  * CRLF line ends as "no such file or directory", and a shell reads a foreign binary as a script with a syntax error.
  */
 import { posix } from "node:path";
-import { pipeline } from "node:stream/promises";
-import { extract } from "tar-stream";
 import { list, str, struct } from "../../base/go-json.ts";
 import { hostPlatform } from "../../base/platform.ts";
+import { openTar } from "../../runtime/tar/read.ts";
 import type { Containers } from "../types.ts";
 
 const HEAD_BYTES = 256;
@@ -69,16 +68,17 @@ export async function entrypointFault(containers: Files, id: string): Promise<st
 async function firstBytes(containers: Files, id: string, path: string): Promise<Buffer> {
   const { linkTarget } = link(await containers.archiveStat(id, path), "");
   const { body } = await containers.archiveGet(id, linkTarget || path);
-  const entries = extract();
-  // Leaving the loop ends the transfer, which rejects the pipeline.
-  pipeline(body, entries).catch(() => {});
   let head = Buffer.alloc(0);
-  for await (const entry of entries) {
-    for await (const chunk of entry) {
-      if (Buffer.isBuffer(chunk)) head = Buffer.concat([head, chunk]);
-      if (head.length >= HEAD_BYTES) break;
+  try {
+    for await (const { stream } of openTar(body)) {
+      for await (const chunk of stream) {
+        head = Buffer.concat([head, chunk]);
+        if (head.length >= HEAD_BYTES) break;
+      }
+      break;
     }
-    break;
+  } finally {
+    body.destroy();
   }
   return head.subarray(0, HEAD_BYTES);
 }

@@ -7,11 +7,12 @@ import { dict, str, struct } from "../../base/go-json.ts";
 import { familiar, splitReference } from "../../base/image-reference.ts";
 import { shortId } from "../../base/id.ts";
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
+import { formatSize } from "../../base/size.ts";
 import type { Image, ImageStore } from "../../runtime/types.ts";
 import type { EngineClient } from "../engines/client.ts";
 import { type InspectedContainer, type InventoryImage, listedImage, listImages, inspectedName } from "../inventory.ts";
 import { readImageIds, writeImageIds } from "../journal.ts";
-import { byteCountText, type TakeoverOutput } from "../output.ts";
+import type { TakeoverOutput } from "../output.ts";
 import { flush } from "./files.ts";
 import { flattenContainer, flattenImage } from "./flatten.ts";
 
@@ -36,7 +37,7 @@ async function copyEach(
   copy: (image: InventoryImage) => Promise<void>,
 ): Promise<void> {
   for (const [index, image] of images.entries()) {
-    out.say(`  [${index + 1}/${images.length}] ${labelOf(image)} (${byteCountText(image.Size)})`);
+    out.say(`  [${index + 1}/${images.length}] ${labelOf(image)} (${formatSize(image.Size)})`);
     try {
       await copy(image);
     } catch (error) {

@@ -1,7 +1,7 @@
 /** .dockerignore matching, with moby's test cases. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { decodeText } from "../../../src/builder/dockerfile/encoding.ts";
+import { decodeText } from "../../../src/base/text-encoding.ts";
 import { ignoreLines, Patterns } from "../../../src/builder/files/patterns.ts";
 import { raw, rawOf } from "../../../src/runtime/paths/byte-paths.ts";
 

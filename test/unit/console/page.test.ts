@@ -32,7 +32,7 @@ test("the filter syntax", () => {
 });
 
 test("numbers and times are formatted for display", () => {
-  assert.deepEqual([0, 9_000, 61_000, 3_700_000, 200_000_000].map(ago), ["now", "9 s", "1 min", "1 h", "2 d"]);
+  assert.deepEqual([0, 9_000, 61_000, 3_700_000, 200_000_000].map(ago), ["now", "9 s", "61 s", "62 min", "2 d"]);
   assert.equal(count(1, "task"), "1 task");
   assert.equal(count(1_200, "task"), "1,200 tasks");
   assert.deepEqual([0, 999, 30_000, 1_234_567].map(number), ["0", "999", "30,000", "1,234,567"]);

@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
+import { Readable } from "node:stream";
 import { test } from "node:test";
 import { failureReason, secretTexts, UNHEALTHY } from "../../../src/engine/swarm/failure-reason.ts";
-import { executableFault } from "../../../src/engine/swarm/entrypoint-fault.ts";
+import { entrypointFault, executableFault } from "../../../src/engine/swarm/entrypoint-fault.ts";
+import { encodeTarHeader } from "../../../src/runtime/tar/write.ts";
 
 const exit = { code: 137, cause: "", secrets: [] };
 
@@ -99,4 +101,17 @@ test("only CRLF in a script, and a foreign ELF header, are faults of an executab
   assert.equal(fault(elf(183)), "/start is built for another architecture (arm64, but this node is amd64)");
   for (const head of [elf(62), elf(3), "#!/bin/sh\nprintf 'a\r\n'", "data\r\n", "\x7fELF", ""])
     assert.equal(fault(head), "");
+});
+
+test("only the head of a large entrypoint is read, and its transfer is ended", async () => {
+  const body = new Readable({ read() {} });
+  body.push(encodeTarHeader({ flag: "0", name: Buffer.from("start"), size: 2 ** 30 }));
+  body.push(Buffer.alloc(4096, "#!/bin/sh\r\n"));
+  const containers = {
+    inspect: async () => ({ Path: "/start" }),
+    archiveStat: async () => ({}),
+    archiveGet: async () => ({ body }),
+  };
+  assert.match(await entrypointFault(containers as never, "id"), /^\/start has CRLF line ends/);
+  assert.ok(body.destroyed);
 });

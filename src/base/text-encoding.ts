@@ -1,4 +1,4 @@
-/** Decodes the bytes of a Dockerfile or .dockerignore, and detects unusable encodings. Pure. */
+/** Decodes a text file that a user has saved, and detects unusable encodings. Pure. */
 import { isUtf8 } from "node:buffer";
 
 /** Marks invalid bytes in a decoded text. It is a lone surrogate, which no valid text contains. */
