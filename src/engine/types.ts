@@ -135,6 +135,8 @@ export interface TaskPolicy {
   readonly service: string;
   readonly stack: string;
   readonly labels: Record<string, string>;
+  /** See `SandboxPolicy.stackServices`. */
+  readonly stackServices: { name: string; aliases: string[] }[];
 }
 
 /** What a swarm task's container has beyond `docker run`. */

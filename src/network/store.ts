@@ -133,6 +133,7 @@ const sandbox = z.object({
         z.object({ kind: z.literal("container"), name: z.string() }),
       ]),
       labels: strings,
+      stackServices: z.array(z.object({ name: z.string(), aliases: z.array(z.string()) })).optional(),
     })
     .optional(),
 });

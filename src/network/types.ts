@@ -67,11 +67,19 @@ export interface DnsConfig {
   readonly options: string[];
 }
 
-/** A container's identity and rules for network policy. */
+/** A service of a task's own stack, with its aliases on the networks that they share. */
+export interface StackMember {
+  readonly name: string;
+  readonly aliases: readonly string[];
+}
+
+/** A container's identity, and its rules for network policy and DNS. */
 export interface SandboxPolicy {
   readonly workload: Workload;
   /** The labels of its service that apply without restarting the task (`liveLabels`). */
   readonly labels: Readonly<Record<string, string>>;
+  /** Only its own stack answers for these names, even while a service is down. Docker's managers do not send them. */
+  readonly stackServices?: readonly StackMember[] | undefined;
 }
 
 /** What this host records for the flow log. */

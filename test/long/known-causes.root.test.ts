@@ -79,19 +79,6 @@ test("an entrypoint with CRLF line ends or for another architecture is named", a
   }
 });
 
-test("the doctor notes a name of two stacks on a shared network", async () => {
-  await manager("network create -d overlay proxy");
-  const stack = {
-    version: "3.9",
-    services: { db: { image: "skein/box", networks: ["proxy"], deploy: { replicas: 0 } } },
-  };
-  writeFileSync(join(scratch, "stack.yml"), JSON.stringify({ ...stack, networks: { proxy: { external: true } } }));
-  for (const name of ["blog", "shop"])
-    await manager(`stack deploy --resolve-image never -c ${scratch}/stack.yml ${name}`);
-  await doctorSays(/the name `db` on network proxy: blog_db, shop_db/);
-  await manager("stack rm blog shop");
-});
-
 test("a log that fills the disk is named, and its remedy frees the space", async () => {
   const free = async () => {
     const { stdout } = await lab.in("worker-1", "curl", "-s", "http://127.0.0.1:9323/metrics");

@@ -15,7 +15,6 @@ import type { CheckOutcome } from "./types.ts";
 import { missingCallers } from "../../swarm/policy/warnings.ts";
 import { type ServiceCounts, serviceCountsText } from "../rows/degraded.ts";
 import { nodesMeetingConstraints } from "../rows/service-waits.ts";
-import { sharedNameNotes } from "./shared-names.ts";
 
 export function checkServices({ swarm }: DoctorFacts, counts: ServiceCounts): CheckOutcome {
   if (!swarm) return needsManager;
@@ -26,7 +25,7 @@ export function checkServices({ swarm }: DoctorFacts, counts: ServiceCounts): Ch
     ),
   );
   const observed = counts.total > 0 ? serviceCountsText(counts) : "";
-  return { findings, notes: sharedNameNotes(swarm), observed, skipped: "no services" };
+  return { findings, observed, skipped: "no services" };
 }
 
 type Failing = NodeFacts["listeners"]["failing"][number] & { readonly host: FindingSubject };

@@ -5,6 +5,7 @@
  * service. Its "front" is the virtual IP or node address that distributes connections among the ways.
  */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
 import {
   HOST_PLACE,
   type PlannedWay,
@@ -188,7 +189,9 @@ export function explainService(
   plan: SourcePlan,
   name: string,
 ): TraceVerdict | undefined {
-  const called = swarm ? servicesCalled(swarm, plan.service || name) : [];
+  // A service of the source's own stack hides the others of that name.
+  const isOwn = ({ spec }: Service) => Number(spec?.annotations?.labels[STACK_LABEL] === plan.stack);
+  const called = (swarm ? servicesCalled(swarm, plan.service || name) : []).sort((a, b) => isOwn(b) - isOwn(a));
   const verdicts = called.map(
     (service) => swarm && otherNetwork(swarm, source, plan.networks, service, nameOf(service)),
   );

@@ -5,7 +5,8 @@ import { broken, type TraceVerdict } from "./types.ts";
 
 /**
  * Every service of a stack has its short name, such as `db`, as an alias, so stacks on a common network can collide by
- * accident. That case yields a "broken" verdict. Any other shared alias is presumably intended, and yields only a note.
+ * accident for a client whose own stack lacks the name. That case yields a "broken" verdict. Any other shared alias is presumably
+ * intended, and yields only a note.
  */
 export function sharedName(
   { owners, stack }: SourcePlan,

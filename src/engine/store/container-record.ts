@@ -142,7 +142,14 @@ export const containerRecord = struct({
   task: optional(
     struct({
       attachments: list(taskAttachment),
-      policy: optional(struct({ service: str, stack: str, labels: dict(str) })),
+      policy: optional(
+        struct({
+          service: str,
+          stack: str,
+          labels: dict(str),
+          stackServices: list(struct({ name: str, aliases: list(str) })),
+        }),
+      ),
       /** Secrets and configs: `path` is on a tmpfs of this host. */
       files: list(struct({ target: str, path: str })),
     }),

@@ -23,9 +23,10 @@ export const taskPublishOptions = (task: Task, port: PortConfig): PublishOptions
     publishedPort: port.publishedPort,
   });
 
-export const taskPolicy = ({ serviceAnnotations: service }: Task): TaskPolicy => {
+export const taskPolicy = ({ serviceAnnotations: service, stackServices }: Task): TaskPolicy => {
   const { name, stack } = serviceWorkload(service?.name ?? "", service?.labels);
-  return { service: name, stack, labels: liveLabels(service?.labels) };
+  const members = stackServices.map((member) => ({ name: member.name, aliases: member.aliases }));
+  return { service: name, stack, labels: liveLabels(service?.labels), stackServices: members };
 };
 
 /** A name of its own, so that joining the HTTPS proxy's network renumbers none of the task's other interfaces. */

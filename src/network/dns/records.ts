@@ -3,9 +3,10 @@
  * name index is updated incrementally, and records are built on demand.
  */
 import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
-import { memoizeLast } from "../../base/collections/memo.ts";
+import { memoize, memoizeLast } from "../../base/collections/memo.ts";
 import type { Participant } from "../discovery/records.ts";
-import type { NameNetwork, NameRecord, SrvTarget } from "./resolver/types.ts";
+import { type OwnStack, type StackScope, stackScope } from "./own-stack.ts";
+import type { NameNetwork, NameRecord, NameView, SrvTarget } from "./resolver/types.ts";
 import type { NameLink, ServiceBinding } from "../types.ts";
 
 /** What DNS needs of a participant. */
@@ -19,7 +20,7 @@ export interface SeenNetwork {
   readonly links?: readonly NameLink[] | undefined;
 }
 
-export const visibleNetworks = (
+const visibleNetworks = (
   seen: readonly SeenNetwork[],
   recordsOf: (networkId: string) => NameNetwork | undefined,
 ): NameNetwork[] =>
@@ -28,6 +29,27 @@ export const visibleNetworks = (
     if (!network || !links) return network ?? [];
     return { ...network, alias: (asked: string) => links.findLast(({ alias }) => alias === asked)?.name };
   });
+
+/** What decides the names that a sandbox sees. */
+export interface NameScope {
+  /** The networks on which the sandbox resolves names, in search order. */
+  readonly networks: readonly SeenNetwork[];
+  readonly stack?: OwnStack | undefined;
+  /** The subnets of all its overlays, including those without names. */
+  readonly subnets?: readonly string[] | undefined;
+}
+
+export const nameView = (
+  scope: () => NameScope,
+  recordsOf: (networkId: string) => NameNetwork | undefined,
+): NameView => ({
+  networks: () => visibleNetworks(scope().networks, recordsOf),
+  stack() {
+    const { stack } = scope();
+    return stack && stackScope(stack);
+  },
+  subnets: () => scope().subnets ?? [],
+});
 
 /**
  * The DNS records of one network. The lookups are properties, not methods, because a sandbox with link aliases uses a
@@ -40,7 +62,7 @@ export class DnsRecords implements NameNetwork {
   readonly #byName = new IncrementalIndex<DnsParticipant>((p) => claimsOf(p).map(({ name }) => name));
   /** This index is updated lazily, because reverse lookups are rare. */
   readonly #byAddress = new IncrementalIndex<DnsParticipant>((p) =>
-    p.draining ? [] : [p.address, p.address6].filter(Boolean),
+    [...(p.draining ? [] : [p.address, p.address6]), p.service?.vip, p.vip6].flatMap((address) => address || []),
   );
   #participants: readonly DnsParticipant[] = [];
 
@@ -61,21 +83,30 @@ export class DnsRecords implements NameNetwork {
     return this;
   }
 
-  readonly lookup = (name: string): NameRecord | undefined => {
-    const owners = this.#byName.get(name);
-    return owners && recordOf(owners, name);
+  /** Returns the participants that answer for a name. With a `stack`, only its tasks count. */
+  owners(name: string, stack?: StackScope): readonly DnsParticipant[] {
+    const all = this.#byName.get(name);
+    if (!all) return [];
+    return stack ? ownersIn(stack)(all) : all;
+  }
+
+  readonly lookup = (name: string, stack?: StackScope): NameRecord | undefined => {
+    const owners = this.owners(name, stack);
+    return owners.length > 0 ? recordOf(owners, name) : undefined;
   };
 
   readonly reverse = (address: string): string | undefined => {
     this.#byAddress.update(this.#participants);
     const owners = this.#byAddress.get(address) ?? [];
     const owner = owners.find(({ local }) => local) ?? owners[0];
-    return owner && `${owner.name}.${this.name}`;
+    if (!owner) return undefined;
+    const isVip = address !== owner.address && address !== owner.address6;
+    return `${isVip ? owner.service?.name : owner.name}.${this.name}`;
   };
 
-  readonly srv = (name: string): SrvTarget[] | undefined => {
+  readonly srv = (name: string, stack?: StackScope): SrvTarget[] | undefined => {
     if (this.#isIngress) return undefined;
-    return srvOf(name, this.name, (service) => this.#byName.get(`tasks.${service}`) ?? [], this.#portsOf);
+    return srvOf(name, this.name, (service) => this.owners(`tasks.${service}`, stack), this.#portsOf);
   };
 }
 
@@ -100,6 +131,14 @@ function claimsOf(p: DnsParticipant): { name: string; address: string }[] {
   }
   return claims;
 }
+
+const ownersIn = memoize((stack: StackScope) =>
+  memoize((all: readonly DnsParticipant[]) => {
+    const own = all.filter(stack.includes);
+    // Usually one stack has the name, and all its tasks then share one record.
+    return own.length === all.length ? all : own;
+  }),
+);
 
 const recordOf = memoizeLast((owners: readonly DnsParticipant[], name: string): NameRecord => {
   const addresses = new Set<string>();

@@ -22,12 +22,13 @@ import { queryUpstream } from "./resolver/upstream.ts";
 import { type ResolverPorts, type SandboxState, sandboxKey } from "../state.ts";
 import { effectiveDns, hostsFile, requestedLoopback6, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
+import type { OwnStack } from "./own-stack.ts";
 import { inSearchOrder } from "./search-order.ts";
 import { InheritedRecords } from "./inherited-records.ts";
 import type { DesiredDns, ServedNetwork, ServedSandbox } from "./process/feed.ts";
 import { ResolverProcesses } from "./process/processes.ts";
 import type { LookupBatch, NameRules, SandboxConfig } from "./process/protocol.ts";
-import { DnsRecords, type SeenNetwork, visibleNetworks } from "./records.ts";
+import { DnsRecords, nameView, type SeenNetwork } from "./records.ts";
 
 /**
  * Returns the namespaces from which a `--dns` server is queried. A loopback address is tried in the container, then on
@@ -41,6 +42,11 @@ function placesOf(address: string): Upstream["from"][] {
 
 /** The networks of the routing mesh and of the HTTPS proxy only bring clients in. They add no names, and no own address. */
 const hasNames = (spec: NetworkSpec | undefined): boolean => !spec?.ingress && !isProxyNetwork(spec?.labels);
+
+function stackOf({ policy }: SandboxState): OwnStack | undefined {
+  if (policy?.workload.kind !== "service" || policy.workload.stack === "") return undefined;
+  return { name: policy.workload.stack, services: policy.stackServices ?? [] };
+}
 
 const noServicePorts: DesiredDns["servicePorts"] = [];
 
@@ -64,7 +70,7 @@ export interface DescribedResolver {
   readonly config: SandboxConfig;
   readonly view: NameView;
   /** The networks on which the sandbox resolves names, in search order. */
-  readonly networks: readonly ServedNetwork[];
+  readonly networks: readonly DnsRecords[];
 }
 
 export class SandboxDns {
@@ -213,6 +219,11 @@ export class SandboxDns {
       id: sandbox.id,
       ports,
       networks: this.#seenBy(sandbox),
+      stack: stackOf(sandbox),
+      subnets: sandbox.endpoints.flatMap(({ networkId }) => {
+        const spec = this.#core.networks.get(networkId)?.spec;
+        return spec?.driver === "overlay" ? spec.ipam.config.map(({ subnet }) => subnet) : [];
+      }),
       upstreams: this.#upstreams(sandbox, host),
       ndots: Number(options.find((option) => option.startsWith("ndots:"))?.slice("ndots:".length) ?? 0),
       rules: this.#policy.rulesOf(sandbox, this.#isTrusted(sandbox)),
@@ -238,12 +249,16 @@ export class SandboxDns {
   describe(sandboxId: string): DescribedResolver | undefined {
     const config = this.#served.get(sandboxId)?.config;
     if (!config) return undefined;
-    const networks = visibleNetworks(config.networks, (id) => {
+    const records = new Map<string, DnsRecords>();
+    for (const { id } of config.networks) {
       const network = this.#network(id);
-      return network && new DnsRecords({ name: network.name, ingress: false }).follow(network.participants);
-    });
-    const served = config.networks.flatMap(({ id }) => this.#network(id) ?? []);
-    return { config, view: { networks: () => networks }, networks: served };
+      if (network) records.set(id, new DnsRecords({ name: network.name, ingress: false }).follow(network.participants));
+    }
+    const view = nameView(
+      () => config,
+      (id) => records.get(id),
+    );
+    return { config, view, networks: [...records.values()] };
   }
 
   /**

@@ -3,6 +3,7 @@
  * several owners. Pure.
  */
 import { canonicalName } from "../../base/policy/destinations.ts";
+import { owningStack } from "../dns/resolver/lookup.ts";
 import type { DescribedResolver } from "../dns/sandbox-dns.ts";
 import type { SourcePlan } from "./protocol.ts";
 
@@ -22,16 +23,21 @@ export function proxyNote(env: readonly string[], host: string): string | undefi
   return `${name} is set, and NO_PROXY does not list ${host}: HTTP clients connect to the proxy ${proxy} instead, which was not traced`;
 }
 
-/** The services and containers that have a name. DNS answers with those of the first network that has any. */
-export function ownersOf({ networks }: DescribedResolver, name: string): SourcePlan["owners"] {
+/**
+ * The services and containers that have a name, leaving out other stacks if the source's own has it. DNS answers with
+ * those of the first network that has any.
+ */
+export function ownersOf({ networks, view }: DescribedResolver, name: string): SourcePlan["owners"] {
   const asked = name.replace(/^tasks\./, "");
   const isAskedName = (candidate: string) => candidate.toLowerCase() === asked;
-  const all = networks.flatMap(({ name: network, participants }) => {
-    const owners = participants.flatMap(({ service, name: own, aliases }) => {
-      if (service && [service.name, ...service.aliases].some(isAskedName)) return service.name;
-      return [own, ...aliases].some(isAskedName) ? own : [];
-    });
-    return [...new Set(owners)].sort().map((owner) => ({ name: owner, network }));
+  const stack = owningStack(name, view);
+  const all = networks.flatMap((network) => {
+    const owners = network
+      .owners(asked, stack)
+      .map(({ service, name: own }) =>
+        service && [service.name, ...service.aliases].some(isAskedName) ? service.name : own,
+      );
+    return [...new Set(owners)].sort().map((owner) => ({ name: owner, network: network.name }));
   });
   return all.map((owner) => ({ ...owner, isAnswer: owner.network === all[0]?.network }));
 }

@@ -2,6 +2,7 @@
  * Drives one task through the state table in `transitions.ts`, one controller call at a time. A task update cancels the
  * current call only if it requires a different step, or if the call is waiting for the task to exit.
  */
+import { isDeepStrictEqual } from "node:util";
 import { create, equals, toBinary } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type TaskStatus, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
@@ -95,7 +96,8 @@ export class TaskRunner {
     this.#task = next;
     this.#stale = true;
     this.#changed.resolve();
-    if (policyRevision(next.serviceAnnotations) !== policyRevision(mine.serviceAnnotations)) void this.#relabel();
+    const hasNewLabels = policyRevision(next.serviceAnnotations) !== policyRevision(mine.serviceAnnotations);
+    if (hasNewLabels || !isDeepStrictEqual(next.stackServices, mine.stackServices)) void this.#relabel();
     const running = this.#running;
     if (!running) return;
     const required = nextStep(status(next).state, next.desiredState);
@@ -106,8 +108,8 @@ export class TaskRunner {
   }
 
   /**
-   * Applies the policy labels and reports their revision. It does not wait for the current step, which may take
-   * minutes, or may be waiting for these labels.
+   * Applies the policy labels and the stack's names, and reports the labels' revision. It does not wait for the current
+   * step, which may take minutes, or may be waiting for these labels.
    */
   async #relabel(): Promise<void> {
     const { clock, log, report } = this.#options;

@@ -97,7 +97,7 @@ test("names: containers and aliases, the service's VIP, its tasks; PTR to the co
   assert.deepEqual(ipv4("alone"), ["10.0.1.9"]);
   assert.equal(names.lookup("other"), undefined);
   assert.equal(names.reverse("10.0.1.3"), "web.3.net1");
-  assert.equal(names.reverse("10.0.1.2"), undefined, "a VIP has no name of its own");
+  assert.equal(names.reverse("10.0.1.2"), "web.net1", "a VIP has its service's name");
 });
 
 test("without a VIP the service is its tasks; draining tasks have no names but keep the VIP", () => {

@@ -5,9 +5,10 @@ import type { EngineContext } from "../../context.ts";
 import type { TaskPolicy } from "../../types.ts";
 import type { Container } from "../../store/container.ts";
 
-const ofTask = ({ service, stack, labels }: TaskPolicy): SandboxPolicy => ({
+const ofTask = ({ service, stack, labels, stackServices }: TaskPolicy): SandboxPolicy => ({
   workload: { kind: "service", name: service, stack },
   labels,
+  ...(stackServices.length > 0 && { stackServices }),
 });
 
 /** A standalone container gets no policy from its labels, because they include labels that its image has set. */

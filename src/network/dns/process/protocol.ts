@@ -9,7 +9,7 @@ import type { Socket } from "node:net";
 import type { Fields, Level } from "../../../base/log.ts";
 import type { PolicyVerdict } from "../../../base/policy/verdict.ts";
 import type { ResolverPorts } from "../../state.ts";
-import type { DnsParticipant, SeenNetwork, ServicePort } from "../records.ts";
+import type { DnsParticipant, NameScope, ServicePort } from "../records.ts";
 import type { ResolverStats, Upstream } from "../resolver/types.ts";
 
 export const UPDATE_FORMAT = 1;
@@ -25,11 +25,9 @@ export interface NameRules {
   readonly learns: boolean;
 }
 
-export interface SandboxConfig {
+export interface SandboxConfig extends NameScope {
   readonly id: string;
   readonly ports: ResolverPorts;
-  /** The networks on which the sandbox resolves names, in search order. */
-  readonly networks: readonly SeenNetwork[];
   readonly upstreams: readonly Upstream[];
   readonly ndots: number;
   readonly rules?: NameRules | undefined;

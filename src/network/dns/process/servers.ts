@@ -6,7 +6,7 @@ import * as libc from "../../../kernel/libc.ts";
 import { adoptNetNs } from "../../../kernel/netns.ts";
 import type { NetNs } from "../../../kernel/types.ts";
 import type { ResolverPorts } from "../../state.ts";
-import { visibleNetworks } from "../records.ts";
+import { nameView } from "../records.ts";
 import { closeSockets, noStats, startResolver, sumResolverStats } from "../resolver/resolver.ts";
 import type { Resolver, ResolverSockets, ResolverStats } from "../resolver/types.ts";
 import type { NameFilter } from "./name-filter.ts";
@@ -73,7 +73,10 @@ export class Servers {
     const resolver = startResolver({
       ns,
       sockets,
-      view: { networks: () => visibleNetworks(served.config.networks, this.replica.recordsOf) },
+      view: nameView(
+        () => served.config,
+        (id) => this.replica.recordsOf(id),
+      ),
       upstreams: config.upstreams,
       intercept: (query, upstream) => {
         const { id, rules } = served.config;

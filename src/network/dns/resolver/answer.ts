@@ -1,8 +1,9 @@
 /** Computes the response to a DNS query from its bytes and the known names. Pure. */
 import { encode as encodePacket, type Packet, type Answer as PacketAnswer } from "dns-packet";
 import { memoize } from "../../../base/collections/memo.ts";
+import { contains, parseCidr, parseIp } from "../../../base/net/address.ts";
 import { fromBytes, toBytes } from "../../../kernel/sockets/inet.ts";
-import { lookup, srvOf } from "./lookup.ts";
+import { lookup, owningStack, srvOf } from "./lookup.ts";
 import type { DnsAnswer, AnswerOptions, NameRecord, NameView } from "./types.ts";
 import * as wire from "./wire.ts";
 
@@ -23,16 +24,23 @@ export function resolveQuery(query: Buffer, view: NameView, options: AnswerOptio
     message: wire.reply(query, question, records, ttl, limit),
   });
 
-  if (question.type === wire.PTR) {
-    const name = reverse(question.name, view);
-    return name === undefined ? { kind: "forward" } : send([wire.record(wire.PTR, nameBytes(name))]);
+  const unknown = (): DnsAnswer => ({ kind: "reply", message: wire.codeReply(query, wire.NXDOMAIN) });
+
+  const address = addressOfReverseName(question.name);
+  if (address !== undefined) {
+    const name = reverse(address, view);
+    if (name !== undefined) return send(question.type === wire.PTR ? [wire.record(wire.PTR, nameBytes(name))] : []);
+    return isOnOverlay(address, view) ? unknown() : { kind: "forward" };
   }
+  if (question.type === wire.PTR) return { kind: "forward" };
   if (question.type === wire.SRV) {
     const reply = srvReply(query, question, view, ttl, limit, options.random ?? Math.random);
     if (reply) return { kind: "reply", message: reply };
   }
   const found = lookup(question.name, question.type, view);
   if (found) return send(shuffle(recordsOf(found, question.type), options.random ?? Math.random));
+  // A service of the own stack that is down.
+  if (owningStack(question.name, view)) return unknown();
   // With `ndots` set, single labels must go through the search list before they are sent upstream.
   const single = !question.name.includes(".");
   if (single && (options.ndots ?? 0) > 0 && (question.type === wire.A || question.type === wire.AAAA)) return send([]);
@@ -81,9 +89,13 @@ function shuffle<T>(items: readonly T[], random: () => number): readonly T[] {
   return result;
 }
 
-function reverse(name: string, view: NameView): string | undefined {
-  const address = addressOfReverseName(name);
-  if (address === undefined) return undefined;
+function isOnOverlay(address: string, view: NameView): boolean {
+  const ip = parseIp(address);
+  const subnets = (view.subnets?.() ?? []).flatMap((cidr) => parseCidr(cidr)?.subnet ?? []);
+  return ip !== undefined && subnets.some((subnet) => contains(subnet, ip));
+}
+
+function reverse(address: string, view: NameView): string | undefined {
   for (const network of view.networks()) {
     const found = network.reverse(address);
     if (found !== undefined) return found;

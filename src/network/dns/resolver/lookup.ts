@@ -1,10 +1,18 @@
 /**
  * Resolves a name for a sandbox. The full name is tried on each network in order. Then each suffix, from the right, is
  * tried as a network name: `a.b.c`, then `a.b` on network `c`, then `a` on network `b.c`. At each step the sandbox's
- * link aliases take precedence.
+ * link aliases take precedence. Before all that, a task's own stack answers alone for the names that it has.
  */
+import type { StackScope } from "../own-stack.ts";
 import type { NameNetwork, NameRecord, NameView, SrvTarget } from "./types.ts";
 import { A, AAAA } from "./wire.ts";
+
+/** Returns the sandbox's stack if one of its services or tasks has the name. Nothing else then answers for it. */
+export function owningStack(name: string, view: NameView): StackScope | undefined {
+  const stack = view.stack?.();
+  const isOwn = stack && (stack.reserves(name) || view.networks().some((network) => network.lookup(name, stack)));
+  return isOwn ? stack : undefined;
+}
 
 /**
  * Returns the record, or undefined if no network has the name. A record with addresses in the requested family is
@@ -12,6 +20,11 @@ import { A, AAAA } from "./wire.ts";
  */
 export function lookup(name: string, type: number, view: NameView): NameRecord | undefined {
   const networks = view.networks();
+  const stack = owningStack(name, view);
+  if (stack) {
+    const own = networks.flatMap((network) => network.lookup(name, stack) ?? []);
+    return own.find((record) => suits(record, type)) ?? own[0];
+  }
   let known: NameRecord | undefined;
   for (let dot = name.length; dot > 0; dot = name.lastIndexOf(".", dot - 1)) {
     const label = dot === name.length ? name : name.slice(0, dot);
@@ -47,8 +60,9 @@ function suits(record: NameRecord, type: number): boolean {
 }
 
 export function srvOf(name: string, view: NameView): readonly SrvTarget[] | undefined {
+  const stack = owningStack(name.replace(/^_[^.]+\._[^.]+/, "tasks"), view);
   for (const network of view.networks()) {
-    const targets = network.srv?.(name);
+    const targets = network.srv?.(name, stack);
     if (targets && targets.length > 0) return targets;
   }
   return undefined;

@@ -2,6 +2,7 @@
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { NetNs } from "../../../kernel/types.ts";
+import type { StackScope } from "../own-stack.ts";
 import type { ResolverPorts } from "../../state.ts";
 
 /**
@@ -22,19 +23,26 @@ export interface SrvTarget {
 export interface NameNetwork {
   /** The network's name, usable as a suffix: `<container>.<network>`. */
   readonly name: string;
-  /** Resolves a container's name, an alias, a service or `tasks.<service>`. Returns undefined for an unknown name. */
-  lookup(name: string): NameRecord | undefined;
-  /** Reverse lookup; returns "<container>.<network>". */
+  /**
+   * Resolves a container's name, an alias, a service or `tasks.<service>`. Returns undefined for an unknown name. With a
+   * `stack`, only its tasks count.
+   */
+  lookup(name: string, stack?: StackScope): NameRecord | undefined;
+  /** Reverse lookup; returns "<container>.<network>", or "<service>.<network>" for a virtual IP. */
   reverse(address: string): string | undefined;
   /** Resolves a link alias (`--link`) of this sandbox to the name to look up instead. */
   alias?(name: string): string | undefined;
-  srv?(name: string): readonly SrvTarget[] | undefined;
+  srv?(name: string, stack?: StackScope): readonly SrvTarget[] | undefined;
 }
 
 /** What one sandbox can see. */
 export interface NameView {
   /** The sandbox's networks in search order: overlays first, then the others. */
   networks(): readonly NameNetwork[];
+  /** The stack of the sandbox's task, if any. */
+  stack?(): StackScope | undefined;
+  /** The subnets of its overlays, in CIDR notation. No upstream knows their addresses. */
+  subnets?(): readonly string[];
 }
 
 /** A DNS server for names that no network has. */

@@ -13,7 +13,13 @@ import {
   AssignmentsMessage_Type,
   AssignmentsMessageSchema,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import { ConfigSchema, SecretSchema, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  ConfigSchema,
+  SecretSchema,
+  type StackService,
+  type Task,
+  TaskSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { ResourceType, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { policyRevision } from "../../policy/specs.ts";
@@ -59,7 +65,10 @@ type Dependency = "secret" | "config";
 export class AssignmentSet {
   readonly #nodeId: string;
   readonly #mayBegin: (task: Task) => boolean;
+  readonly #stackServicesOf: (task: Task) => StackService[];
   #tasks = new Map<string, Task>();
+  /** By task: the services of its stack as they were last sent, and all that were ever sent. */
+  readonly #stackServices = new Map<string, Record<"sent" | "ever", StackService[]>>();
   /** Version of each secret and config the node has. */
   #sent = { secret: new Map<string, bigint>(), config: new Map<string, bigint>() };
   /** Tasks that use a secret or config. */
@@ -70,7 +79,12 @@ export class AssignmentSet {
    * `mayBegin` decides whether a new task can be sent to the node yet. If not, the caller must offer the task again
    * later.
    */
-  constructor(nodeId: string, mayBegin: (task: Task) => boolean = () => true) {
+  constructor(
+    nodeId: string,
+    mayBegin: (task: Task) => boolean = () => true,
+    stackServicesOf: (task: Task) => StackService[] = () => [],
+  ) {
+    this.#stackServicesOf = stackServicesOf;
     this.#nodeId = nodeId;
     this.#mayBegin = mayBegin;
   }
@@ -124,6 +138,7 @@ export class AssignmentSet {
     if (!task || task.nodeId !== this.#nodeId) {
       if (!sent) return [];
       this.#tasks.delete(id);
+      this.#stackServices.delete(id);
       left.push(sent);
       return [change(REMOVE, { case: "task", value: create(TaskSchema, { id }) })];
     }
@@ -138,11 +153,28 @@ export class AssignmentSet {
     } else if (sent && !isOver(sent)) {
       left.push(sent);
     }
-    if (!sent || !sameForAgent(sent, task)) {
+    const hasNewNames = this.#followStack(store, task);
+    if (!sent || hasNewNames || !sameForAgent(sent, task)) {
       const value = withKeptHostname(supportsIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task));
-      changes.push(change(UPDATE, { case: "task", value }));
+      const stackServices = this.#stackServices.get(id)?.sent;
+      changes.push(change(UPDATE, { case: "task", value: stackServices ? { ...value, stackServices } : value }));
     }
     return changes;
+  }
+
+  /**
+   * Updates the services of a task's stack, and returns whether they changed. `docker stack rm` removes them one by one.
+   * The task of a removed service gets them all back, or it would use another stack's database while it stops.
+   */
+  #followStack(store: Reader, task: Task): boolean {
+    if (isOver(task) || !isSkeinNode(store.get("node", this.#nodeId))) return false;
+    const { sent = [], ever = [] } = this.#stackServices.get(task.id) ?? {};
+    const current = this.#stackServicesOf(task);
+    const all = [...new Map([...ever, ...current].map((service) => [service.name, service])).values()];
+    const now = store.get("service", task.serviceId) ? current : all;
+    if (isDeepStrictEqual(now, sent)) return false;
+    this.#stackServices.set(task.id, { sent: now, ever: all });
+    return true;
   }
 
   #use(store: Reader, kind: Dependency, id: string, taskId: string): AssignmentChange[] {

@@ -35,6 +35,7 @@ import { Feeds } from "./feeds.ts";
 import { type AgentSession, Heartbeats, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
 import { ReportTimes } from "./report-times.ts";
+import { StackServices } from "./stack-services.ts";
 import { awaitingSession, isKnown, StatusWriter } from "./status.ts";
 import { outdatedNodeRefusal } from "../../specs/oldest-version.ts";
 import { nodesWithPinsOf, pinnedResources } from "../data/pins/pinned-resources.ts";
@@ -83,6 +84,7 @@ export class Dispatcher {
   readonly #stopWatching: () => void;
   readonly #sessionFeeds = new Feeds();
   readonly #assignmentFeeds = new Feeds();
+  readonly #stackServices = new StackServices(() => this.#store.view);
   readonly #orphans = new Map<string, () => void>();
   readonly #closing = new AbortController();
   #wireguard: WireguardHosts | undefined;
@@ -356,7 +358,7 @@ export class Dispatcher {
       );
       return false;
     };
-    const set = new AssignmentSet(nodeId, mayBegin);
+    const set = new AssignmentSet(nodeId, mayBegin, (task) => this.#stackServices.of(task));
     try {
       // The first message must be complete: a node stops every task that it does not list.
       while (!this.#store.view.tasksOfNode(nodeId).every(mayBegin)) if (!(await feed.next(signal))) break;
@@ -405,6 +407,10 @@ export class Dispatcher {
           break;
         }
         case "service":
+          for (const task of change.action === "remove"
+            ? this.#stackServices.changed(change.object, undefined)
+            : this.#stackServices.changed(change.old, change.object))
+            this.#markTask(task.nodeId, task.id);
           for (const nodeId of nodesWithPinsOf(change.object, this.#store.view))
             for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
           break;

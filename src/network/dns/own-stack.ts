@@ -1,0 +1,33 @@
+/** Decides which names and which participants belong to a task's own stack. Pure. */
+import { memoize } from "../../base/collections/memo.ts";
+import type { StackMember } from "../types.ts";
+
+export interface OwnStack {
+  readonly name: string;
+  /** The services on the task's networks, if the managers list them. */
+  readonly services: readonly StackMember[];
+}
+
+export interface StackScope {
+  /** Whether a service of the stack has this name, even if it has no task. */
+  reserves(name: string): boolean;
+  includes(participant: { readonly name: string; readonly service: StackMember | undefined }): boolean;
+}
+
+export const stackScope = memoize(({ name: stack, services }: OwnStack): StackScope => {
+  const members = new Set(services.map(({ name }) => name));
+  const names = new Set(
+    services
+      .flatMap(({ name, aliases }) => [name, ...aliases])
+      .flatMap((name) => [name.toLowerCase(), `tasks.${name.toLowerCase()}`]),
+  );
+  return {
+    reserves: (name) => names.has(name),
+    includes({ name, service }) {
+      // A task that takes no connections for its service still has the name SERVICE.SLOT.ID.
+      if (!service) return name.includes(".") && members.has(name.slice(0, name.indexOf(".")));
+      // The service KEY of a stack file is called STACK_KEY, and has the alias KEY. That needs no list from the managers.
+      return members.has(service.name) || service.aliases.some((alias) => service.name === `${stack}_${alias}`);
+    },
+  };
+});
