@@ -316,7 +316,11 @@ export interface Containers {
   /** Changes the network policy of a task's container, running or not. */
   setPolicy(ref: string, policy: TaskPolicy): Promise<void>;
   /** Sets the service discovery state of a task's container. See NetworkController.setActivity. */
-  setActivity(ref: string, activity: "active" | "draining" | "inactive", generation?: TaskGeneration): Promise<void>;
+  setActivity(
+    ref: string,
+    activity: "starting" | "active" | "draining" | "inactive",
+    generation?: TaskGeneration,
+  ): Promise<void>;
 }
 
 export interface ContainerStatus {

@@ -247,7 +247,7 @@ class Controller implements NetworkController {
     this.#parts.sandboxes.handOver(sandboxId);
   }
 
-  setActivity(sandboxId: string, activity: Activity, generation?: TaskGeneration): Promise<void> {
+  setActivity(sandboxId: string, activity: Activity | "starting", generation?: TaskGeneration): Promise<void> {
     return this.#parts.presence.setActivity(sandboxId, activity, generation);
   }
 

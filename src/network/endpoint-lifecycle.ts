@@ -28,6 +28,8 @@ export interface EndpointLifecycleParts {
   readonly emptied: (networkId: string) => Promise<void>;
 }
 
+const isListed = ({ activity, isStarting }: SandboxState): boolean => activity !== "inactive" || isStarting === true;
+
 export class EndpointLifecycle {
   readonly #parts: EndpointLifecycleParts;
 
@@ -49,8 +51,8 @@ export class EndpointLifecycle {
       neighbours.follow(endpoint.networkId);
       cluster.publish(sandbox, endpoint);
     }
-    if (sandbox.activity === "inactive") return;
-    cluster.own.activity(endpoint, sandbox.activity);
+    if (!isListed(sandbox)) return;
+    cluster.announce(sandbox, endpoint);
     await propagation.changed(endpoint.networkId, "endpoints");
   }
 
@@ -65,7 +67,7 @@ export class EndpointLifecycle {
     const { core, emptied, names, propagation } = this.#parts;
     if (core.sandboxes.get(sandbox.id) === sandbox) names.update(sandbox);
     const follow = async () => {
-      if (sandbox.activity !== "inactive") await propagation.changed(networkId, "endpoints");
+      if (isListed(sandbox)) await propagation.changed(networkId, "endpoints");
       await emptied(networkId);
     };
     follow().catch((error) =>
@@ -82,29 +84,35 @@ export class EndpointLifecycle {
   }
 
   /** Sets whether the sandbox takes connections; see `NetworkController.setActivity`. */
-  setActivity(sandboxId: string, activity: Activity, generation?: TaskGeneration): Promise<void> {
-    const { own } = this.#parts.cluster;
+  setActivity(sandboxId: string, activity: Activity | "starting", generation?: TaskGeneration): Promise<void> {
+    const { cluster } = this.#parts;
     return this.#change(sandboxId, (sandbox) => {
-      let isChanged = sandbox.activity !== activity;
+      if (activity === "starting") {
+        if (isListed(sandbox)) return undefined;
+        sandbox.isStarting = true;
+        return (endpoint) => cluster.announce(sandbox, endpoint);
+      }
+      let isChanged = sandbox.activity !== activity || sandbox.isStarting === true;
       sandbox.activity = activity;
+      delete sandbox.isStarting;
       for (const endpoint of sandbox.endpoints) {
         if (!generation || !endpoint.service || endpoint.service.generation) continue;
         endpoint.service = { ...endpoint.service, generation };
         isChanged = true;
       }
       if (!isChanged) return undefined;
-      return (endpoint) => own.activity(endpoint, activity);
+      return (endpoint) => cluster.announce(sandbox, endpoint);
     });
   }
 
   rename(sandboxId: string, name: string): Promise<void> {
-    const { own } = this.#parts.cluster;
+    const { cluster } = this.#parts;
     return this.#change(sandboxId, (sandbox) => {
       for (const endpoint of sandbox.endpoints) if (endpoint.role === "user") endpoint.name = name;
       return (endpoint) => {
         // Withdraw and announce again, as Docker does: an update would not remove the old name.
-        own.activity(endpoint, "inactive");
-        own.activity(endpoint, sandbox.activity);
+        cluster.own.activity(endpoint, "inactive");
+        cluster.announce(sandbox, endpoint);
       };
     });
   }

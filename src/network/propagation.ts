@@ -149,7 +149,8 @@ export class Propagation {
     const { participants: before = [], serving = new Set<string>() } = this.#applied.get(networkId) ?? {};
     const { gone, came } = changesBetween(before, participants);
     for (const { endpointId } of gone) serving.delete(endpointId);
-    for (const { endpointId, local, draining } of came) if (!local && !draining) serving.add(endpointId);
+    for (const { endpointId, local, draining, starting } of came)
+      if (!local && !draining && !starting) serving.add(endpointId);
     this.#applied.set(networkId, { participants, serving });
   }
 }

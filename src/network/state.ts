@@ -52,6 +52,8 @@ export interface SandboxState {
   /** Where its namespace is pinned; undefined in host mode. */
   path?: string | undefined;
   activity: Activity;
+  /** An inactive task has names while it waits for its first health check to pass; see `Participant.starting`. */
+  isStarting?: true | undefined;
   endpoints: EndpointState[];
   ports: PublishedPort[];
   /** The ports of its DNS server. The next daemon reuses them, so that the redirect table stays valid. */

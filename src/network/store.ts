@@ -104,6 +104,7 @@ const sandbox = z.object({
   }),
   path: z.string().optional(),
   activity: z.enum(["active", "draining", "inactive"]),
+  isStarting: z.literal(true).optional(),
   endpoints: z.array(
     z.object({
       id: z.string(),

@@ -338,11 +338,11 @@ export interface NetworkController extends AsyncDisposable {
   /**
    * Sets a sandbox's state in discovery and load balancing. "active" publishes its names and service bindings,
    * "draining" withdraws them while connections continue, and "inactive" deletes them. With a `generation`, the earlier
-   * tasks of its slot get no new connections.
+   * tasks of its slot get no new connections. "starting" publishes an inactive task as `Participant.starting`.
    */
   setActivity(
     sandboxId: string,
-    activity: "active" | "draining" | "inactive",
+    activity: "starting" | "active" | "draining" | "inactive",
     generation?: TaskGeneration,
   ): Promise<void>;
   /**

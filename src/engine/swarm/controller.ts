@@ -49,6 +49,7 @@ import { ensureImage, exactImage, type PeerImages } from "./task-image.ts";
 import { logAttrs, logLine } from "./task-io.ts";
 import { mountStatus, refuseSuperseded, requireVolumes, withStaging, missingVolumes } from "./task-mounts.ts";
 import {
+  announceStarting,
   announceWhenReady,
   announce,
   boundHostPorts,
@@ -231,6 +232,7 @@ export class ContainerController implements TaskController {
   async #healthy(signal: AbortSignal, report?: (failingCheck: string) => void): Promise<void> {
     const health = this.#state()?.health;
     if (health === undefined || health === "healthy") return;
+    if (health === "starting") await announceStarting(this.#host, this.#task, this.#containerId);
     using _ = watchFailingCheck(
       this.#host.clock,
       () => this.#state(),
@@ -317,6 +319,7 @@ export class ContainerController implements TaskController {
 
   /** Announces a restarted container once it is healthy, and stops one that turns unhealthy. */
   async #watchHealth(signal: AbortSignal, onUnhealthy: () => void): Promise<void> {
+    if (this.#state()?.health === "starting") await announceStarting(this.#host, this.#task, this.#containerId);
     if (
       !this.#isAdmitted &&
       hasServiceDiscovery(this.#task) &&

@@ -17,6 +17,7 @@ import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NetworkController } from "../../network/types.ts";
+import { isComposeTask } from "../../swarm/specs/compose-services.ts";
 import { isStateful } from "../../swarm/volumes/storage.ts";
 import type { Containers } from "../types.ts";
 import { isPredefined } from "./network-spec.ts";
@@ -72,6 +73,23 @@ export function announce({ containers }: TrafficHost, task: Task, id: string): P
   // Docker's managers do not send the update order, so an undefined `startFirst` must not count as stop-first.
   const generation = createdAt && { createdAt: timestampMs(createdAt), isFinal: task.startFirst === false };
   return containers.setActivity(id, "active", generation);
+}
+
+/**
+ * Gives a Compose project's task its names before it is healthy, as Compose does. The members of a cluster may be healthy
+ * only once they have found each other. Stack files are written for Docker's rule, so their tasks get none.
+ */
+export async function announceStarting({ containers, log }: TrafficHost, task: Task, id: string): Promise<void> {
+  if (!isComposeTask(task) || !hasServiceDiscovery(task)) return;
+  try {
+    await containers.setActivity(id, "starting");
+  } catch (error) {
+    if (hasLeft(error)) return;
+    log.warn("failed to announce a starting task; its names resolve only once it is healthy", {
+      task: task.id,
+      error: messageOf(error),
+    });
+  }
 }
 
 /** Waits until the container `id` is ready, then announces it. `isRunning` reports whether it is still running. */

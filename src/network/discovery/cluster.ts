@@ -24,8 +24,8 @@ import { type ReceivedRecord, RecordCache } from "./record-cache.ts";
 import { LastResort } from "./last-resort.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { OwnRecords } from "./own-records.ts";
-import { localParticipants, withIpv6 } from "./participants.ts";
-import { CLOSED_TABLE, ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
+import { localParticipants, localStarting, standIns, startsOn, withIpv6 } from "./participants.ts";
+import { CLOSED_TABLE, ENDPOINT_TABLE, type Participant, PEER_TABLE, STARTING_TABLE } from "./records.ts";
 import { StaleRecords } from "./stale-records.ts";
 import { SupersededTasks } from "./superseded.ts";
 import { type Changed, type RemoteEndpointRecord, NetworkTables } from "./tables.ts";
@@ -248,7 +248,7 @@ export class GossipCluster {
     });
     for (const { sandbox, endpoint } of attachedTo(this.#core.world, networkId)) {
       this.publish(sandbox, endpoint);
-      this.own.activity(endpoint, sandbox.activity);
+      this.announce(sandbox, endpoint);
     }
   }
 
@@ -272,6 +272,12 @@ export class GossipCluster {
     this.own.closed(endpoint, network !== undefined && isClosed(sandbox, network));
     this.own.peer(endpoint, workloadOf(sandbox));
     if (network?.spec.ingress && sandbox.kind === "ingress") this.own.entryNode(endpoint);
+  }
+
+  /** Announces or withdraws an endpoint's names and service, as its sandbox's state requires. */
+  announce(sandbox: SandboxState, endpoint: EndpointState): void {
+    if (startsOn(this.#core.world, sandbox, endpoint)) this.own.starting(endpoint);
+    else this.own.activity(endpoint, sandbox.activity);
   }
 
   #onTableEvent(event: TableEvent): void {
@@ -334,6 +340,7 @@ export class GossipCluster {
         peers: gossip.entries(PEER_TABLE, networkId),
         endpoints: gossip.entries(ENDPOINT_TABLE, networkId),
         closed: gossip.entries(CLOSED_TABLE, networkId),
+        starting: gossip.entries(STARTING_TABLE, networkId),
       });
       const heard = gossip.entries(MESH_TABLE, networkId);
       const gone = this.#entryNodes.resync(
@@ -374,12 +381,34 @@ export class GossipCluster {
     return this.#entryNodes.byNode();
   }
 
-  /** Returns a network's discovery participants: the few local ones come last, which keeps most of the list stable. */
+  /** Returns a network's discovery participants. Starting tasks are among them only if their service has no other. */
   participants(networkId: string): Participant[] {
+    return this.#listed(networkId, standIns);
+  }
+
+  /** Like `participants`, with all starting tasks, which have names of their own. */
+  named(networkId: string): Participant[] {
+    return this.#listed(networkId, (starting) => starting);
+  }
+
+  /** The few local and starting participants come last, which keeps most of the list stable. */
+  #listed(networkId: string, admit: (starting: Participant[], ready: Participant[]) => Participant[]): Participant[] {
     const { healthy, doubtful, local } = this.#byStanding(networkId);
-    const kept = this.#lastResort.select(networkId, doubtful, () => healthy.concat(local));
+    const starting = this.#starting(networkId).filter(({ owner }) => !this.#suspects.suspended.has(owner));
+    // A starting task takes over the host name of a lost one, but does not displace it from its service.
+    const others = () =>
+      healthy.concat(
+        local,
+        starting.map((task) => ({ ...task, service: undefined })),
+      );
+    const ready = healthy.concat(this.#lastResort.select(networkId, doubtful, others), local);
+    const all = starting.length > 0 ? ready.concat(admit(starting, ready)) : ready;
     const entryNodes = this.#entryNodes.byNode();
-    return withIpv6(this.#core.world, networkId, healthy.concat(kept, local), (node) => entryNodes.has(node));
+    return withIpv6(this.#core.world, networkId, all, (node) => entryNodes.has(node));
+  }
+
+  #starting(networkId: string): Participant[] {
+    return (this.#tables.get(networkId)?.starting() ?? []).concat(localStarting(this.#core.world, networkId));
   }
 
   /**
@@ -419,10 +448,10 @@ export class GossipCluster {
     ];
   }
 
-  /** Like `participants`, but includes suspected nodes and hosts whose daemon is down, and is IPv4 only. */
+  /** Like `participants`, but includes all starting tasks, suspected nodes and hosts whose daemon is down. IPv4 only. */
   allParticipants(networkId: string): readonly Participant[] {
     const remote = this.#tables.get(networkId)?.running() ?? [];
-    return remote.concat(localParticipants(this.#core.world, networkId));
+    return remote.concat(localParticipants(this.#core.world, networkId), this.#starting(networkId));
   }
 
   /**

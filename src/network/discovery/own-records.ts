@@ -13,7 +13,7 @@ import { hasKernelFeature } from "../../kernel/feature.ts";
 import { ingressVethMac } from "../plan/ingress-veth.ts";
 import type { Activity, EndpointState } from "../state.ts";
 import { encodeEntryNode, MESH_TABLE } from "./mesh-record.ts";
-import { CLOSED_TABLE, encodeEndpoint, encodePeer, ENDPOINT_TABLE, PEER_TABLE } from "./records.ts";
+import { CLOSED_TABLE, encodeEndpoint, encodePeer, ENDPOINT_TABLE, PEER_TABLE, STARTING_TABLE } from "./records.ts";
 
 export interface OwnRecordsOptions {
   /**
@@ -59,11 +59,21 @@ export class OwnRecords {
     this.#create(MESH_TABLE, endpoint, encodeEntryNode(entry));
   }
 
+  /**
+   * Announces the names of a task that is not healthy yet. The record stays once it is, because gossip could deliver its
+   * deletion before the record that overrides it.
+   */
+  starting(endpoint: EndpointState): void {
+    if (this.#options.isJoined(endpoint.networkId))
+      this.#create(STARTING_TABLE, endpoint, encodeEndpoint(endpoint, false));
+  }
+
   /** Announces, disables or withdraws an endpoint's names and service. */
   activity(endpoint: EndpointState, activity: Activity): void {
     const { id, networkId } = endpoint;
     const gossip = this.#options.gossip();
     if (endpoint.role !== "user" || !gossip || !this.#options.isJoined(networkId)) return;
+    if (activity !== "active" && this.#has(STARTING_TABLE, endpoint)) this.#delete(STARTING_TABLE, endpoint);
     const known = this.#has(ENDPOINT_TABLE, endpoint);
     if (activity === "inactive") {
       if (known) this.#delete(ENDPOINT_TABLE, endpoint);
@@ -78,7 +88,7 @@ export class OwnRecords {
 
   /** Withdraws all records of an endpoint. */
   withdraw(endpoint: EndpointState): void {
-    for (const table of [ENDPOINT_TABLE, PEER_TABLE, MESH_TABLE, CLOSED_TABLE]) {
+    for (const table of [STARTING_TABLE, ENDPOINT_TABLE, PEER_TABLE, MESH_TABLE, CLOSED_TABLE]) {
       if (this.#has(table, endpoint)) this.#delete(table, endpoint);
     }
   }

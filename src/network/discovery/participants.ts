@@ -4,10 +4,11 @@
  */
 import { plainIp } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
-import { memoizeLast } from "../../base/collections/memo.ts";
+import { isProxyNetwork } from "../../base/net/https-labels.ts";
+import { memoize, memoizeLast } from "../../base/collections/memo.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import { attachedTo, type PlanInputs } from "../plan/inputs.ts";
-import type { EndpointState } from "../state.ts";
+import type { EndpointState, SandboxState } from "../state.ts";
 import type { NetworkSpec, ServiceBinding } from "../types.ts";
 import type { Participant } from "./records.ts";
 
@@ -35,10 +36,37 @@ const inBothFamilies = memoizeLast((p: Participant, spec: NetworkSpec, isOnOurs:
 export const ownFirst = (participants: readonly Participant[]): Participant[] =>
   participants.toSorted((a, b) => Number(b.local) - Number(a.local));
 
+/** The networks of the routing mesh and of the HTTPS proxy only bring clients in. They add no names, and no own address. */
+export const hasNames = (spec: NetworkSpec | undefined): boolean => !spec?.ingress && !isProxyNetwork(spec?.labels);
+
+/** Whether a task that is not healthy yet takes part on this network. Published ports and domains never lead to it. */
+export const startsOn = (world: PlanInputs, sandbox: SandboxState, { networkId, role }: EndpointState): boolean =>
+  sandbox.isStarting === true && role === "user" && hasNames(world.networks.get(networkId)?.spec);
+
+/** The starting tasks that get their service's connections, because no other task takes them. */
+export function standIns(starting: readonly Participant[], ready: readonly Participant[]): Participant[] {
+  const served = new Set(ready.map(({ service, draining }) => !draining && service?.id));
+  return starting.filter(({ service }) => !served.has(service?.id));
+}
+
+const asStarting = memoize((participant: Participant): Participant => ({ ...participant, starting: true }));
+
 export function localParticipants(world: PlanInputs, networkId: string): Participant[] {
+  return localWhere(world, networkId, ({ activity }) => activity !== "inactive");
+}
+
+export function localStarting(world: PlanInputs, networkId: string): Participant[] {
+  return localWhere(world, networkId, (sandbox, endpoint) => startsOn(world, sandbox, endpoint)).map(asStarting);
+}
+
+function localWhere(
+  world: PlanInputs,
+  networkId: string,
+  isListed: (sandbox: SandboxState, endpoint: EndpointState) => boolean,
+): Participant[] {
   const hostAddress = world.cluster?.advertiseAddress ?? "";
   return attachedTo(world, networkId)
-    .filter(({ sandbox, endpoint }) => endpoint.role === "user" && sandbox.activity !== "inactive")
+    .filter(({ sandbox, endpoint }) => endpoint.role === "user" && isListed(sandbox, endpoint))
     .map(({ sandbox, endpoint }) => {
       const { name, aliases, ipv4, ipv6, service } = endpoint;
       return localOf(endpoint, name, aliases, ipv4, ipv6, service, sandbox.activity === "draining", hostAddress);

@@ -21,6 +21,11 @@ export const ENDPOINT_TABLE = "endpoint_table";
 export const PEER_TABLE = "overlay_peer_table";
 /** This table lists the endpoints whose callers network policy restricts. Docker nodes replicate it and ignore it. */
 export const CLOSED_TABLE = "skein_closed";
+/**
+ * The `EndpointRecord`s of tasks that have names before they are healthy. In `endpoint_table`, Docker nodes and earlier
+ * versions would send them connections. A record there overrides this one.
+ */
+export const STARTING_TABLE = "skein_starting";
 
 /** A local or remote endpoint that takes part in service discovery on one network. */
 export interface Participant {
@@ -41,6 +46,8 @@ export interface Participant {
    * records.
    */
   readonly draining: boolean;
+  /** The task is not healthy yet. It stands in for a name or a virtual IP only while no healthy task has that. */
+  readonly starting?: true;
   /** Data path or gossip address of its host. */
   readonly hostAddress: string;
   /** Gossip name of its node, "" for this one. */

@@ -11,7 +11,15 @@
  */
 import type { TableEntry, TableEvent } from "../../gossip/types.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
-import { CLOSED_TABLE, decodeEndpoint, decodePeer, ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
+import {
+  CLOSED_TABLE,
+  decodeEndpoint,
+  decodePeer,
+  ENDPOINT_TABLE,
+  type Participant,
+  PEER_TABLE,
+  STARTING_TABLE,
+} from "./records.ts";
 
 export type Changed = "peers" | "endpoints";
 
@@ -68,11 +76,20 @@ export class NetworkTables {
   readonly #peers = new Map<string, Owned<RemotePeer>>();
   readonly #endpoints = new Map<string, Owned<Participant>>();
   readonly #closed = new Map<string, Owned<true>>();
+  readonly #starting = new Map<string, Owned<Participant>>();
+  readonly #byName: ReadonlyMap<string, Map<string, Owned<unknown>>> = new Map<string, Map<string, Owned<unknown>>>([
+    [PEER_TABLE, this.#peers],
+    [ENDPOINT_TABLE, this.#endpoints],
+    [CLOSED_TABLE, this.#closed],
+    [STARTING_TABLE, this.#starting],
+  ]);
   /**
    * `#placed` holds the peer records, and `#reachable` the participants that have one. Both are keyed by endpoint ID.
    */
   readonly #placed = new Listed<RemotePeer>();
   readonly #reachable = new Listed<Participant>();
+  /** The starting tasks that have a peer record, and no endpoint record yet. */
+  readonly #stillStarting = new Listed<Participant>();
   readonly #withheld = new Set<string>();
   readonly #withoutService = new Set<string>();
   /** How many peers each host has. */
@@ -90,12 +107,15 @@ export class NetworkTables {
     if (event.table === PEER_TABLE)
       return this.#take(this.#peers, event, () => decodePeer(event.key, event.value), "peers", staleSince);
     if (event.table === CLOSED_TABLE) return this.#take(this.#closed, event, () => true, "peers", staleSince);
-    if (event.table === ENDPOINT_TABLE) {
-      const participant = () =>
-        decodeEndpoint(event.key, event.value, { address: event.ownerAddress, name: event.owner });
-      return this.#take(this.#endpoints, event, participant, "endpoints", staleSince);
-    }
-    return undefined;
+    const participant = () =>
+      decodeEndpoint(event.key, event.value, { address: event.ownerAddress, name: event.owner });
+    if (event.table === ENDPOINT_TABLE) return this.#take(this.#endpoints, event, participant, "endpoints", staleSince);
+    if (event.table !== STARTING_TABLE) return undefined;
+    const starting = (): Participant | undefined => {
+      const task = participant();
+      return task && { ...task, starting: true };
+    };
+    return this.#take(this.#starting, event, starting, "endpoints", staleSince);
   }
 
   #take<T>(
@@ -111,7 +131,7 @@ export class NetworkTables {
     if (event.kind === "delete") return had?.owner === owner && this.#delete(table, key) ? changed : undefined;
     if (had?.owner === owner && had.ownerAddress === ownerAddress && Buffer.compare(had.bytes, bytes) === 0) {
       if (had.staleSince !== staleSince) table.set(key, { ...had, staleSince });
-      return changed === "endpoints" && this.#withheld.delete(key) ? changed : undefined;
+      return Object.is(table, this.#endpoints) && this.#withheld.delete(key) ? changed : undefined;
     }
     // Delete first, so that the latest claim to an address sorts last.
     this.#delete(table, key);
@@ -135,6 +155,7 @@ export class NetworkTables {
     const former = this.#placed.put(key, peer);
     const participant = this.#endpoints.get(key)?.value;
     this.#reachable.put(key, peer && participant);
+    this.#stillStarting.put(key, peer && !participant ? this.#starting.get(key)?.value : undefined);
     if (peer && !participant?.service) this.#withoutService.add(key);
     else this.#withoutService.delete(key);
     if (former === peer) return;
@@ -150,13 +171,9 @@ export class NetworkTables {
 
   /** Marks a record as stale after its owner or this node restarted. */
   markStale(name: string, key: string, owner: string, now: number): void {
-    const mark = <T>(table: Map<string, Owned<T>>) => {
-      const had = table.get(key);
-      if (had?.owner === owner) table.set(key, { ...had, staleSince: now });
-    };
-    if (name === PEER_TABLE) mark(this.#peers);
-    if (name === ENDPOINT_TABLE) mark(this.#endpoints);
-    if (name === CLOSED_TABLE) mark(this.#closed);
+    const table = this.#byName.get(name);
+    const had = table?.get(key);
+    if (had?.owner === owner) table?.set(key, { ...had, staleSince: now });
   }
 
   /** Takes an endpoint record out of DNS and the balancers until it is announced again. */
@@ -169,11 +186,7 @@ export class NetworkTables {
 
   staleRecords(): StaleRecord[] {
     const found: StaleRecord[] = [];
-    for (const [table, entries] of [
-      [PEER_TABLE, this.#peers],
-      [ENDPOINT_TABLE, this.#endpoints],
-      [CLOSED_TABLE, this.#closed],
-    ] as const) {
+    for (const [table, entries] of this.#byName) {
       for (const [key, { owner, ownerAddress, staleSince }] of entries) {
         if (staleSince !== undefined) found.push({ table, key, owner, ownerAddress, since: staleSince });
       }
@@ -183,9 +196,9 @@ export class NetworkTables {
 
   /** Drops a stale record that was not confirmed. */
   drop({ table, key }: StaleRecord): Changed | undefined {
-    if (table === PEER_TABLE) return this.#delete(this.#peers, key) ? "peers" : undefined;
-    if (table === CLOSED_TABLE) return this.#delete(this.#closed, key) ? "peers" : undefined;
-    return this.#delete(this.#endpoints, key) ? "endpoints" : undefined;
+    const entries = this.#byName.get(table);
+    if (!entries || !this.#delete(entries, key)) return undefined;
+    return table === PEER_TABLE || table === CLOSED_TABLE ? "peers" : "endpoints";
   }
 
   /** Syncs the tables with the database, except for stale records. Returns how many entries differed. */
@@ -193,12 +206,14 @@ export class NetworkTables {
     peers: readonly TableEntry[];
     endpoints: readonly TableEntry[];
     closed?: readonly TableEntry[];
+    starting?: readonly TableEntry[];
   }): number {
     let differences = 0;
     for (const [name, list, table] of [
       [PEER_TABLE, entries.peers, this.#peers],
       [ENDPOINT_TABLE, entries.endpoints, this.#endpoints],
       [CLOSED_TABLE, entries.closed ?? [], this.#closed],
+      [STARTING_TABLE, entries.starting ?? [], this.#starting],
     ] as const) {
       const keys = new Set(list.filter((entry) => !entry.local).map((entry) => entry.key));
       for (const [key, { staleSince }] of table) {
@@ -244,6 +259,11 @@ export class NetworkTables {
     return this.#reachable.list();
   }
 
+  /** The tasks of other nodes that have names but are not healthy yet. */
+  starting(): readonly Participant[] {
+    return this.#stillStarting.list();
+  }
+
   /** Returns all records, used or not, joined by endpoint. */
   remoteRecords(): RemoteEndpointRecord[] {
     return [...new Set([...this.#peers.keys(), ...this.#endpoints.keys()])].flatMap((id) => this.#recordOf(id) ?? []);
@@ -266,20 +286,20 @@ export class NetworkTables {
 
   /** Whether an endpoint takes part in discovery, reachable or not. */
   names(endpointId: string): boolean {
-    return this.#endpoints.has(endpointId);
+    return this.#endpoints.has(endpointId) || this.#starting.has(endpointId);
   }
 
   /** Returns the raw records for the record cache. */
   entries(): { table: string; key: string; value: Uint8Array; owner: string; ownerAddress: string }[] {
-    const of = (table: string, entries: ReadonlyMap<string, Owned<unknown>>) =>
+    return [...this.#byName].flatMap(([table, entries]) =>
       Array.from(entries, ([key, { bytes, owner, ownerAddress }]) => ({
         table,
         key,
         value: bytes,
         owner,
         ownerAddress,
-      }));
-    return of(PEER_TABLE, this.#peers).concat(of(ENDPOINT_TABLE, this.#endpoints), of(CLOSED_TABLE, this.#closed));
+      })),
+    );
   }
 
   get hasClosed(): boolean {
@@ -292,6 +312,6 @@ export class NetworkTables {
 
   owns(owner: string): boolean {
     for (const entry of this.#endpoints.values()) if (entry.owner === owner) return true;
-    return false;
+    return this.starting().some((task) => task.owner === owner);
   }
 }

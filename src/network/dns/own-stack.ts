@@ -4,17 +4,19 @@ import type { StackMember } from "../types.ts";
 
 export interface OwnStack {
   readonly name: string;
+  /** The full name of the task's own service. */
+  readonly service: string;
   /** The services on the task's networks, if the managers list them. */
   readonly services: readonly StackMember[];
 }
 
-export interface StackScope {
+export interface StackScope extends Pick<OwnStack, "service"> {
   /** Whether a service of the stack has this name, even if it has no task. */
   reserves(name: string): boolean;
   includes(participant: { readonly name: string; readonly service: StackMember | undefined }): boolean;
 }
 
-export const stackScope = memoize(({ name: stack, services }: OwnStack): StackScope => {
+export const stackScope = memoize(({ name: stack, service: own, services }: OwnStack): StackScope => {
   const members = new Set(services.map(({ name }) => name));
   const names = new Set(
     services
@@ -22,6 +24,7 @@ export const stackScope = memoize(({ name: stack, services }: OwnStack): StackSc
       .flatMap((name) => [name.toLowerCase(), `tasks.${name.toLowerCase()}`]),
   );
   return {
+    service: own,
     reserves: (name) => names.has(name),
     includes({ name, service }) {
       // A task that takes no connections for its service still has the name SERVICE.SLOT.ID.

@@ -83,11 +83,17 @@ export class DnsRecords implements NameNetwork {
     return this;
   }
 
-  /** Returns the participants that answer for a name. With a `stack`, only its tasks count. */
+  /**
+   * Returns the participants that answer for a name. With a `stack`, only its tasks count. Starting tasks yield to
+   * healthy ones, except in `tasks.<service>` for the service's own tasks, which may need each other to become healthy.
+   */
   owners(name: string, stack?: StackScope): readonly DnsParticipant[] {
     const all = this.#byName.get(name);
     if (!all) return [];
-    return stack ? ownersIn(stack)(all) : all;
+    const owners = stack ? ownersIn(stack)(all) : all;
+    const preferred = healthyFirst(owners);
+    if (preferred === owners || !stack || !name.startsWith("tasks.")) return preferred;
+    return owners.filter(({ starting, service }) => !starting || service?.name === stack.service);
   }
 
   readonly lookup = (name: string, stack?: StackScope): NameRecord | undefined => {
@@ -139,6 +145,11 @@ const ownersIn = memoize((stack: StackScope) =>
     return own.length === all.length ? all : own;
   }),
 );
+
+const healthyFirst = memoize((owners: readonly DnsParticipant[]) => {
+  const others = owners.filter(({ starting }) => !starting);
+  return others.length < owners.length && others.some(({ draining }) => !draining) ? others : owners;
+});
 
 const recordOf = memoizeLast((owners: readonly DnsParticipant[], name: string): NameRecord => {
   const addresses = new Set<string>();

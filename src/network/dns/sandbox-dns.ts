@@ -6,14 +6,13 @@
 import { resolve } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { contains, isLoopback, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
-import { isProxyNetwork } from "../../base/net/https-labels.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
 import { hasKernelFeature } from "../../kernel/feature.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
+import { hasNames } from "../discovery/participants.ts";
 import { gatewayOf } from "../plan/inputs.ts";
 import { hasEgressRules, sandboxSubject } from "../policy/members.ts";
-import type { NetworkSpec } from "../types.ts";
 import { DnsForwarder } from "./resolver/forwarder.ts";
 import { closeSockets, openSockets } from "./resolver/resolver.ts";
 import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
@@ -40,12 +39,9 @@ function placesOf(address: string): Upstream["from"][] {
   return isLoopback(address) ? ["sandbox", "host"] : ["sandbox"];
 }
 
-/** The networks of the routing mesh and of the HTTPS proxy only bring clients in. They add no names, and no own address. */
-const hasNames = (spec: NetworkSpec | undefined): boolean => !spec?.ingress && !isProxyNetwork(spec?.labels);
-
 function stackOf({ policy }: SandboxState): OwnStack | undefined {
   if (policy?.workload.kind !== "service" || policy.workload.stack === "") return undefined;
-  return { name: policy.workload.stack, services: policy.stackServices ?? [] };
+  return { name: policy.workload.stack, service: policy.workload.name, services: policy.stackServices ?? [] };
 }
 
 const noServicePorts: DesiredDns["servicePorts"] = [];
@@ -161,7 +157,7 @@ export class SandboxDns {
 
   #network(id: string): ServedNetwork | undefined {
     const spec = this.#core.networks.get(id)?.spec;
-    return spec && { name: spec.name, participants: this.#inherited.added(id, this.#cluster.participants(id)) };
+    return spec && { name: spec.name, participants: this.#inherited.added(id, this.#cluster.named(id)) };
   }
 
   #listServicePorts(): DesiredDns["servicePorts"] {

@@ -10,8 +10,8 @@ export function backendCounts(
   const found = new Map<string, { service: string; network: string; serving: number; draining: number }>();
   for (const { spec } of networks.values()) {
     if (spec.scope !== "swarm") continue;
-    for (const { service, draining } of participants(spec.id)) {
-      if (!service) continue;
+    for (const { service, draining, starting } of participants(spec.id)) {
+      if (!service || starting) continue;
       // Group by name: a recreated service coexists with its predecessor's tasks for a while.
       const key = `${service.name} ${spec.name}`;
       const entry = found.get(key) ?? { service: service.name, network: spec.name, serving: 0, draining: 0 };

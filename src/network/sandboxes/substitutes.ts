@@ -16,6 +16,7 @@ export function hasSubstitute(
     (candidate) =>
       candidate.endpointId !== id &&
       !candidate.draining &&
+      !candidate.starting &&
       candidate.service?.id === service?.id &&
       (candidate.local || !needsLocal) &&
       (hostname === "" || candidate.aliases.includes(hostname)),

@@ -1,8 +1,12 @@
 /** Advice for services that `skein deploy` has created. Their next deploy undoes any `docker service update`. */
-import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+
+const LABEL = "skein.compose.node";
 
 export const isComposeService = ({ spec }: Pick<Service, "spec">): boolean =>
-  spec?.annotations?.labels["skein.compose.node"] !== undefined;
+  spec?.annotations?.labels[LABEL] !== undefined;
+
+export const isComposeTask = ({ serviceAnnotations }: Task): boolean => serviceAnnotations?.labels[LABEL] !== undefined;
 
 /** Completes an edit such as "add it to `ports`". */
 export const composeAdvice = (edit: string): string => `${edit} in the Compose file, and run \`skein deploy\``;

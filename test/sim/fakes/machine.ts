@@ -193,7 +193,7 @@ export class SimMachine {
   }
 
   setActivity(container: SimContainer, activity: string, generation: TaskGeneration | undefined): void {
-    if (container.status !== "running") return;
+    if (container.status !== "running" || activity === "starting") return;
     container.generation ??= generation;
     container.unlistedAt = activity === "active" ? undefined : (container.unlistedAt ?? this.#time.steady());
     if (activity === "active") this.events.emit({ action: "announce", container });

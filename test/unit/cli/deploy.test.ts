@@ -652,7 +652,7 @@ test("a service that uses its own name as an address gets it as its host name, o
     const deployed = running({ "skein.compose.node": HERE }, { TaskTemplate: { ContainerSpec: { Hostname } } });
     assert.equal(translateApp(checked, deployed).hostname, Hostname);
   }
-  assert.match(translate({ app: { ...checked, scale: 2 } }).notes, /resolves only once/);
+  assert.match(translate({ app: { ...checked, scale: 2 } }).notes, /can lead to another task/);
 });
 
 test("services that share only a tmpfs volume share a node", () => {

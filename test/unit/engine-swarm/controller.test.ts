@@ -220,6 +220,27 @@ test("start waits for health, and only then joins discovery", async () => {
   assert.deepEqual(fake.calls.slice(-2), ["active", "acknowledged"]);
 });
 
+test("only a Compose project's task is announced as starting, also after docker restart", async () => {
+  for (const labels of [{}, { "skein.compose.node": "n" }] as Record<string, string>[]) {
+    const fake = new FakeHost();
+    fake.startHealth = "starting";
+    const controller = fake.controller(makeTask({ serviceAnnotations: { name: "web", labels } }));
+    const announced = () => fake.calls.filter((call) => call === "starting").length;
+    const once = Object.keys(labels).length;
+    await controller.prepare(never);
+    const start = controller.start(never);
+    await settle();
+    assert.equal(announced(), once);
+    fake.health("web.1.task1", "healthy");
+    await start;
+    const wait = controller.wait(never);
+    await (await beginRestart(fake))();
+    assert.equal(fake.calls.at(-1), once ? "starting" : "start");
+    fake.exit("web.1.task1", 0);
+    await wait;
+  }
+});
+
 test("a container that never becomes healthy fails its task", async () => {
   const fake = new FakeHost();
   fake.startHealth = "starting";

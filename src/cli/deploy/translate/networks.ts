@@ -71,7 +71,7 @@ const namedHosts = (words: readonly string[]): string[] =>
 
 /**
  * Under Compose, a container can listen on its service's name and check its health through it. On a swarm, the name is
- * a virtual IP that resolves only once a task is healthy. As the host name, it gets the task's address in `/etc/hosts`.
+ * a virtual IP, which leads to any healthy task. As the host name, it gets the task's address in `/etc/hosts`.
  */
 function resolveOwnName(service: ServiceDraft, names: readonly string[], { findings }: StackDraft): void {
   const { source, existing, place } = service;
@@ -87,7 +87,7 @@ function resolveOwnName(service: ServiceDraft, names: readonly string[], { findi
   else if (checked && checked !== source.hostname)
     findings.note(
       `${place}.healthcheck`,
-      `warning: ${checked} resolves only once a task is healthy; check localhost, or set hostname: ${checked}`,
+      `warning: ${checked} can lead to another task, such as the one being replaced; check localhost, or set hostname: ${checked}`,
     );
 }
 

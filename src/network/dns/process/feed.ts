@@ -43,6 +43,7 @@ function onlyDns(participant: DnsParticipant): DnsParticipant {
     owner,
     local,
     ...(vip6 !== undefined && { vip6 }),
+    ...(participant.starting && { starting: true }),
     service: service && { id: service.id, name: service.name, vip: service.vip, aliases: service.aliases },
   };
 }

@@ -40,7 +40,11 @@ function resolver(scope: Omit<NameScope, "networks">, networks: Record<string, D
   };
 }
 
-const shop = { name: "shop", services: [{ name: "shop_api", aliases: ["api", "API.example.com"] }] };
+const shop = {
+  name: "shop",
+  service: "shop_web",
+  services: [{ name: "shop_api", aliases: ["api", "API.example.com"] }],
+};
 const others = [task("blog_api", "10.0.1.31"), task("blog_cache", "10.0.1.41"), task("shop_staging_api", "10.0.1.51")];
 
 test("only the own stack answers for its names, also if the managers do not list them", () => {
@@ -69,7 +73,7 @@ test("the name of an own service that is down resolves to nothing, and is not fo
 });
 
 test("a listed service belongs to the stack whatever its name, and so do the host names of its tasks", () => {
-  const stack = { name: "shop", services: [{ name: "extra", aliases: [] }] };
+  const stack = { ...shop, services: [{ name: "extra", aliases: [] }] };
   const named = { aliases: ["db-1"] };
   for (const own of [named, { ...named, service: undefined }]) {
     const proxy = [task("blog_db", "10.0.1.31", named), task("extra", "10.0.1.21", own)];
@@ -91,4 +95,19 @@ test("reverse lookups in an overlay's subnets are never forwarded", () => {
   for (const name of ["99.1.0.10.in-addr.arpa", "2.0.0.10.in-addr.arpa", six(9)])
     assert.equal(ask(name, "PTR"), "NXDOMAIN", name);
   assert.equal(ask("2.2.0.10.in-addr.arpa", "PTR"), "forward");
+});
+
+test("a starting task has its host name, and its service's names only while no healthy task has them", () => {
+  const member = (slot: number, more: Partial<DnsParticipant>) =>
+    task("shop_api", `10.0.1.2${slot}`, { aliases: [`api-${slot}`, "member"], ...more });
+  const starting = [member(2, { starting: true }), member(3, { starting: true })];
+  for (const before of [[], [member(1, { draining: true })], [task("blog_api", "10.0.1.31")]]) {
+    const ask = resolver({ stack: shop }, { net: [...before, ...starting] });
+    assert.deepEqual([ask("api"), ask("tasks.api"), ask("api-2")], ["10.0.1.2", "10.0.1.22 10.0.1.23", "10.0.1.22"]);
+  }
+  const net = [member(1, {}), ...starting];
+  for (const ask of [resolver({ stack: shop }, { net }), resolver({}, { net })])
+    assert.deepEqual([ask("tasks.api"), ask("member"), ask("api-2")], ["10.0.1.21", "10.0.1.21", "10.0.1.22"]);
+  const sibling = resolver({ stack: { ...shop, service: "shop_api" } }, { net });
+  assert.equal(sibling("tasks.api"), "10.0.1.21 10.0.1.22 10.0.1.23");
 });
