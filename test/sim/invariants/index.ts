@@ -19,6 +19,7 @@ import * as rollbackTarget from "./rules/rollback-target.ts";
 import * as trial from "./rules/trial.ts";
 import * as scaling from "./scaling.ts";
 import * as serviceStop from "./service-stop.ts";
+import * as stackNames from "./stack-names.ts";
 import * as starts from "./starts.ts";
 import * as stops from "./stops.ts";
 import * as updateChecks from "./update-checks.ts";
@@ -45,6 +46,7 @@ export const invariants: Record<string, Invariant> = {
   ...rollbackTarget,
   ...scaling,
   ...serviceStop,
+  ...stackNames,
   ...starts,
   ...stops,
   ...trial,
