@@ -1,4 +1,4 @@
-/** With autolock, no write of a manager's keys is unencrypted. `long/autolock` repeats this under earlier managers. */
+/** With autolock, no write of a manager's keys is unencrypted. `long/autolock` repeats this under the managers of 0.6. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { checkRoleChanges } from "./support/autolock.ts";

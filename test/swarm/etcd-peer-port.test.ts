@@ -1,13 +1,10 @@
 /** etcd's peer port. */
 import assert from "node:assert/strict";
-import { mkdirSync, writeFileSync } from "node:fs";
 import { get, type RequestOptions } from "node:https";
-import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
 import { systemClock } from "../../src/base/time/clock.ts";
 import { nullLogger } from "../../src/base/log.ts";
-import { isAlive, signal, startDetached } from "../../src/base/process/process.ts";
 import { EtcdSupervisor } from "../../src/swarm/store/etcd/supervisor.ts";
 import { managerState } from "../unit/swarm/support/manager-state.ts";
 
@@ -27,7 +24,7 @@ async function setUp(t: TestContext) {
       get({ ...server, path: "/version", agent: false, ...as }, (answer) => resolve(text(answer))).on("error", reject);
     });
   const manager = { cert: credentials.certPem, key: credentials.keyPem };
-  return { stateDir, manager, version, start: () => EtcdSupervisor.start(options) };
+  return { manager, version, start: () => EtcdSupervisor.start(options) };
 }
 
 test("it accepts managers over TLS and no other local program", async (t) => {
@@ -36,22 +33,6 @@ test("it accepts managers over TLS and no other local program", async (t) => {
   try {
     assert.match(await version(etcd.peerPort, manager), /etcdserver/);
     await assert.rejects(version(etcd.peerPort));
-  } finally {
-    await etcd.stop();
-  }
-});
-
-test("an etcd left by an older daemon has no such port and is restarted", async (t) => {
-  const { manager, start, stateDir, version } = await setUp(t);
-  const left = startDetached(["sleep", "60"], join(stateDir, "left.log"));
-  t.after(() => signal(left, "SIGKILL"));
-  mkdirSync(join(stateDir, "etcd"));
-  const running = { pid: left.pid, startTicks: left.startTime, clientPort: 1 };
-  writeFileSync(join(stateDir, "etcd", "running.json"), JSON.stringify(running));
-  const etcd = await start();
-  try {
-    assert.ok(!isAlive(left));
-    assert.match(await version(etcd.peerPort, manager), /etcdserver/);
   } finally {
     await etcd.stop();
   }
