@@ -47,8 +47,12 @@ export const allManagersSupport = (nodes: readonly Node[], feature: FeatureName)
   managersLacking(nodes, feature).length === 0;
 
 /** Says why the node must not become a manager of these services. */
-export function promotionObstacle(node: Node, services: readonly Service[]): string | undefined {
-  const hazard = knownFeatures
+export function promotionObstacle(
+  node: Node,
+  services: readonly Service[],
+  features = knownFeatures,
+): string | undefined {
+  const hazard = features
     .flatMap(({ name, managerHazard }) => (managerHazard && !hasFeature(node, name) ? services.map(managerHazard) : []))
     .find(Boolean);
   return hazard && `its version of Skein ${hazard}`;

@@ -1,10 +1,15 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { NodeSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSchema, type Service, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { knownLabels } from "../../../src/base/labels/table.ts";
-import { announcedFeatures, managersLacking, requiredFeatures } from "../../../src/swarm/specs/features.ts";
+import {
+  announcedFeatures,
+  managersLacking,
+  promotionObstacle,
+  requiredFeatures,
+} from "../../../src/swarm/specs/features.ts";
 
 const allFeatures = announcedFeatures({ "network-policy": true, "volume-move": true });
 const describedWithout = (missing: string) => ({
@@ -50,4 +55,17 @@ test("every feature of 0.6 is still announced, because a leader of 0.6 asks for 
       allFeatures.some((feature) => feature === name),
       name,
     );
+});
+
+test("only a missing feature that a service relies on prevents a promotion", () => {
+  const managerHazard = ({ stopped }: Service) => (stopped ? "would start it" : undefined);
+  const features = [{ name: "service-stop", help: "", managerHazard }] as const;
+  const obstacle = (missing: string, stopped: boolean) =>
+    promotionObstacle(
+      create(NodeSchema, { description: describedWithout(missing) }),
+      [create(ServiceSchema, { stopped })],
+      features,
+    );
+  assert.equal(obstacle("service-stop", true), "its version of Skein would start it");
+  assert.deepEqual([obstacle("service-stop", false), obstacle("balance", true)], [undefined, undefined]);
 });
