@@ -10,7 +10,7 @@ export const INSTALLED_CHECKSUM = "/usr/lib/skein/current/package.sha256";
 export const INSTALL_LOCK = "/run/skein-package.lock";
 
 /** Prints lines of the form `KEY VALUE`. */
-const SURVEY = `set +e; exec 2>/dev/null
+export const SURVEY = `set +e; exec 2>/dev/null
 has() { command -v "$1" >/dev/null; }
 echo "name $(uname -n)"
 echo "system $(uname -s)"

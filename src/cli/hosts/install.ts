@@ -19,7 +19,7 @@ const installCommands: Record<string, string> = {
     apt-get "$@" --download-only "$file" || apt-get -qq update
     apt-get "$@" -o Dpkg::Options::=--force-confold "$file"`,
   rpm: 'rpm -U --force "$file"',
-  tar: 'tar -xf "$file" && ./skein-*/install',
+  tar: 'tar -xf "$file" && set -- ./skein-*/install && "$1"',
 };
 
 /** apt cannot reinstall a package whose configuration has failed. */
@@ -31,7 +31,7 @@ sync /etc/skein/skeind.json.new
 mv /etc/skein/skeind.json.new /etc/skein/skeind.json`;
 
 /** It also follows a failed upgrade, which restarts the previous version. */
-const unlockScript = (key: string): string => `for try in $(seq 60); do
+const unlockScript = (key: string): string => `for _ in $(seq 60); do
   case $(docker info --format '{{.Swarm.LocalNodeState}}' 2>/dev/null) in
     locked) echo ${singleQuoted(key)} | docker swarm unlock >>log 2>&1 || true ;;
     active) break ;;
@@ -62,7 +62,7 @@ status=0
 [ $status != 0 ] || [ "$(daemon)" != "$before" ] || systemctl restart skeind.service >>log 2>&1 || status=$?
 ${unlockKey && unlockScript(unlockKey)}
 # rpm only warns when a script fails. After a rollback, the current release is not the package's.
-[ $status = 0 ] && [ "$(readlink /usr/lib/skein/current)" != "$release" ] || { tail -n 15 log >&2; exit 1; }
+if [ $status != 0 ] || [ "$(readlink /usr/lib/skein/current)" = "$release" ]; then tail -n 15 log >&2; exit 1; fi
 echo ${checksum} >${INSTALLED_CHECKSUM}`;
 }
 

@@ -8,7 +8,7 @@ import { isProbed, type ProbePeer, type ProbeResults, sshPortsOf } from "./addre
 import type { HostSession } from "./session.ts";
 
 /** Prints a line when all ports listen, and then the probes that arrive, until its input ends. */
-const listenerScript = (ports: readonly string[], run: string): string => `
+export const listenerScript = (ports: readonly string[], run: string): string => `
 trap 'kill $listeners 2>/dev/null || true; wait' EXIT
 for port in ${ports.join(" ")}; do
   case $port in */udp) mode=--datagram ;; *) mode=--accept ;; esac
@@ -24,8 +24,10 @@ cat >/dev/null
 sleep 1`;
 
 /** `send` repeats its probe, because a datagram may be lost. `connect` sends nothing to the server that has the port. */
-const senderFunctions = (label: string): string => `exec 2>/dev/null
+export const senderFunctions = (label: string): string => `exec 2>/dev/null
+# shellcheck disable=SC2016 # bash expands the arguments.
 send() { timeout 6 bash -c 'for try in 1 2 3; do echo "$0" >"$1"; sleep 0.3; done' "${label} $1 $2" "/dev/\${2#*/}/$1/\${2%/*}" & }
+# shellcheck disable=SC2016
 connect() { timeout 6 bash -c 'true >"$1" && echo "$0"' "connected $1 $2" "/dev/tcp/$1/\${2%/*}" & }
 source_of() { echo "source $1 $(ip -o route get "$1" | sed -n 's/.* src \\([^ ]*\\).*/\\1/p')"; }`;
 

@@ -17,7 +17,7 @@ const MARKER = "skein-script";
  */
 const READER = `sh -c 'while read -r line; do [ "$line" = ${MARKER} ] && break; done; read -r line && eval "$(echo "$line" | base64 -d)"'`;
 const SUDO = "sudo -S -p ''";
-const PREAMBLE = `set -e; cd /; umask 022
+export const PREAMBLE = `set -e; cd /; umask 022
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin DOCKER_HOST=unix://${LOCAL_SOCKET}\n`;
 
 /** Returns `[USER@]HOST[:PORT]` of a login or of an `ssh://` address. */
