@@ -2,6 +2,7 @@
 import type { Server } from "node:http";
 import { forbidden } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import type { DefaultEncryption } from "../base/net/default-encryption.ts";
 import { systemClock } from "../base/time/clock.ts";
 import type { Buildkit } from "../builder/buildkit/buildkit.ts";
 import type { Builder } from "../builder/types.ts";
@@ -35,6 +36,7 @@ import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
 import { allSwarmRoutes, currentIfPossible, swarmHeader } from "./swarm/index.ts";
 import { moveCheckRoutes, type TaskChecker } from "./swarm/move-checks.ts";
 import { oneOffNodeRoutes } from "./swarm/one-offs.ts";
+import { portProbeRoutes } from "./swarm/port-probe.ts";
 import { withRemoteTasks } from "./swarm/remote-tasks.ts";
 import { taskImageRoutes } from "./swarm/task-image.ts";
 import { volumeTransferRoutes } from "./swarm/volume-transfer.ts";
@@ -52,6 +54,8 @@ export interface ApiOptions {
   readonly interfaces: () => HostInterface[];
   /** The address or interface that `swarm init` advertises if the request names none. */
   readonly advertise?: string | undefined;
+  /** The default encryption of a swarm that `swarm init` creates. Without it, the data path address decides. */
+  readonly defaultEncryption?: DefaultEncryption | undefined;
   readonly executor?: TaskChecker;
   readonly tls?: ApiTlsFiles | undefined;
 }
@@ -79,6 +83,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     ...moveCheckRoutes(engine, options.executor),
     ...volumeTransferRoutes(engine),
     ...httpsNodeRoutes(engine),
+    ...portProbeRoutes(engine),
     ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),
     ...hostPathRoutes,
@@ -87,6 +92,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
       node: () => engine.swarm,
       interfaces,
       advertise,
+      defaultEncryption: options.defaultEncryption,
       pinImage: (deployment) => imagePins.pin(deployment),
       localNetwork: (ref) => engine.networks.find(ref),
       tracer: diagnostics.tracer,

@@ -123,6 +123,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein swarm": ["sudo skein swarm backup --online swarm.tar", "sudo skein swarm restore swarm.tar"],
   "skein swarm backup": ["sudo skein swarm backup --online swarm.tar"],
   "skein swarm restore": ["sudo skein swarm restore swarm.tar"],
+  "skein swarm encryption": ["skein swarm encryption", "skein swarm encryption wireguard"],
   "skein takeover": ["sudo skein takeover check", "sudo skein takeover run"],
   "skein takeover check": ["sudo skein takeover check --json"],
   "skein takeover prepare": ["sudo skein takeover prepare"],

@@ -1,10 +1,11 @@
-/** Defines `skein swarm backup` and `restore`. Their implementation needs Linux, so it is loaded on demand. */
+/** Defines `skein swarm`. The implementation of `backup` and `restore` needs Linux, so it is loaded on demand. */
 import { resolve } from "node:path";
 import { Command } from "commander";
 import { writeStderr, writeStdout } from "./output.ts";
+import { encryptionCommand } from "./swarm-encryption.ts";
 
 export function swarmCommand(): Command {
-  const command = new Command("swarm").description("back up and restore the state of a swarm manager");
+  const command = new Command("swarm").description("back up and restore a manager, and set the default encryption");
   const dataRoot = ["--data-root <dir>", "data directory of skeind", "/var/lib/skein"] as const;
   command
     .command("backup <file>")
@@ -32,5 +33,5 @@ export function swarmCommand(): Command {
           : "restored. Start skeind\n",
       );
     });
-  return command;
+  return command.addCommand(encryptionCommand());
 }

@@ -273,7 +273,8 @@ async function start(
     return hostInterfaces(rtnl);
   };
   const apiLog = log.with({ room: "api" });
-  const api = { engine, diagnostics, builder, buildkit, log: apiLog, interfaces, advertise: config.advertise };
+  const { advertise, defaultEncryption } = config;
+  const api = { engine, diagnostics, builder, buildkit, log: apiLog, interfaces, advertise, defaultEncryption };
   let remoteApi: ReturnType<typeof createApi> | undefined;
   const serve = (connection: Duplex, executor: HostExecutor) => {
     remoteApi ??= createApi({ ...api, executor }, { isRemote: true, exec: config.remoteExec });

@@ -457,6 +457,12 @@ export const settings: readonly Setting[] = [
     help: "address that docker swarm init advertises without --advertise-addr (default: the host's only address)",
   },
   {
+    name: "swarm-default-encryption",
+    kind: "text",
+    value: "wireguard|none",
+    help: "default encryption of the overlay networks of a swarm that is created on this host (default: wireguard if the data path address is globally routable)",
+  },
+  {
     name: "network-control-plane-mtu",
     kind: "number",
     value: "BYTES",

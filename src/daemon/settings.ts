@@ -2,6 +2,7 @@
 import { type ApiEndpoint, type ApiTlsFiles, parseApiEndpoint } from "../api/http/endpoint.ts";
 import { invalid } from "../base/errors.ts";
 import type { Level } from "../base/log.ts";
+import { type DefaultEncryption, isDefaultEncryption } from "../base/net/default-encryption.ts";
 import type { CacheLimits } from "../builder/types.ts";
 import type { ContainerDefaults } from "../engine/defaults.ts";
 import { type HostResource, parseGenericResources } from "../engine/generic-resources.ts";
@@ -66,6 +67,8 @@ export interface DaemonConfig {
   readonly genericResources: HostResource[];
   /** The default advertise address for `swarm init`. */
   readonly advertise: string | undefined;
+  /** Undefined lets `swarm init` choose by the data path address. */
+  readonly defaultEncryption: DefaultEncryption | undefined;
   readonly metrics: ListenAddress | undefined;
   readonly live: { readonly logLevel: Level; readonly proxies: ProxySettings; readonly liveRestore: boolean };
   /** Set if Docker's file is imported. A reload replaces it. */
@@ -168,6 +171,7 @@ export function readSettings(
       nodeLabels: Object.fromEntries(many("label").map(splitLabel)),
       genericResources: parseGenericResources(many("node-generic-resource")),
       advertise: setting("swarm-default-advertise-addr") || undefined,
+      defaultEncryption: defaultEncryption(setting("swarm-default-encryption")),
       metrics: metrics ? parseListenAddress("metrics-addr", metrics) : undefined,
       live: {
         logLevel: setting("debug") === "true" ? "debug" : logLevel(setting("log-level") || "info"),
@@ -255,6 +259,12 @@ function logLevel(text: string): Level {
   const nearest = Object.hasOwn(otherLevels, level) ? otherLevels[level] : undefined;
   if (nearest) return nearest;
   throw invalid(`--log-level: expected debug, info, warn or error, not ${text}`);
+}
+
+function defaultEncryption(text: string | undefined): DefaultEncryption | undefined {
+  if (!text) return undefined;
+  if (isDefaultEncryption(text)) return text;
+  throw invalid(`--swarm-default-encryption: expected wireguard or none, not ${text}`);
 }
 
 function meshRouting(text: string | undefined): MeshRouting | false | undefined {

@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { notFound } from "../base/errors.ts";
+import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import { hasKernelFeature } from "../kernel/feature.ts";
 import { hasUdpServer, servingTcpSockets, tcpListeners } from "../kernel/sockets/sockdiag.ts";
@@ -46,9 +47,9 @@ import { publishingOf } from "./datapath/host-ports.ts";
 export { parseResolvConf } from "./dns/files.ts";
 
 export { stopResolvers } from "./dns/process/directory.ts";
-export { firewallDifferences, type ForwardedPort } from "./host-rules/differences.ts";
-export { parseWithJump } from "./host-rules/mesh-path.ts";
+export { type ForwardedPort, firewallDifferences } from "./host-rules/differences.ts";
 export { covers, type InnerEnd } from "./host-rules/matches.ts";
+export { parseWithJump } from "./host-rules/mesh-path.ts";
 export { ipv6Uplinks } from "./host-rules/reader.ts";
 export { noHostRules } from "./host-rules/types.ts";
 export { storedNetworks } from "./store.ts";
@@ -108,6 +109,16 @@ class Controller implements NetworkController {
 
   wireguard() {
     return this.#parts.wireguard.own;
+  }
+
+  wireguardObstacle(): string | undefined {
+    return this.#parts.wireguard.hostObstacle();
+  }
+
+  async probePorts(request: PortProbeRequest): Promise<PortProbeReply> {
+    const passed = await this.#parts.dataPaths.probePorts(request);
+    const { advertiseAddress: address = "", dataPathAddress = "" } = this.#core.cluster ?? {};
+    return { address, dataPathAddress, wireguardObstacle: this.wireguardObstacle() ?? "", passed };
   }
 
   setWireguardHosts(hosts: readonly WireguardHost[] | undefined): Promise<void> {

@@ -3,6 +3,7 @@
  * Every call changes the desired state, reconciles the kernel, and resolves when the kernel matches.
  */
 import type { Emitter } from "../base/async.ts";
+import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { PublishOptions } from "../base/net/publish-labels.ts";
 import type { FlowBatch, FlowSample } from "../base/policy/flows.ts";
 import type { Workload } from "../base/policy/identity.ts";
@@ -258,9 +259,6 @@ export interface ClusterNetworking {
   readonly dataPathPort: number;
 }
 
-/** The UDP port on which every host's WireGuard device listens. */
-export const WIREGUARD_PORT = 51872;
-
 /** A WireGuard peer, as the managers distribute it. */
 export interface WireguardHost {
   /** The host's public key in base64. */
@@ -289,6 +287,10 @@ export interface NetworkController extends AsyncDisposable {
   encryption(dataPathAddress: string): ("esp" | "wireguard")[];
   /** This host's WireGuard public key and port; undefined if the kernel lacks WireGuard. */
   wireguard(): { readonly publicKey: string; readonly port: number } | undefined;
+  /** Why this host could not create its WireGuard device, if it could not. */
+  wireguardObstacle(): string | undefined;
+  /** Runs this host's part of one round of a port probe. It works outside a swarm too. */
+  probePorts(request: PortProbeRequest): Promise<PortProbeReply>;
 
   /**
    * Creates a network. Local ones get their pools and gateways chosen here; swarm ones come complete

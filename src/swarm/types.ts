@@ -29,6 +29,7 @@ import type {
   ServiceSpec,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { EncryptionKey, MountStatus, NodeDescription, PortConfig } from "#proto/docker/swarmkit/types_pb.js";
+import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
 import type { DrainVolumes } from "./volumes/move-views.ts";
 import type { InternalSecret } from "./store/internal-secrets.ts";
@@ -50,6 +51,10 @@ export interface Executor {
   setNetworkKeys(keys: EncryptionKey[]): Promise<void>;
   /** Receives the hosts' WireGuard keys whenever they change, or undefined if the managers send none. */
   setWireguardHosts?(hosts: WireguardHosts | undefined): Promise<void>;
+  /** Why this host cannot use WireGuard, if it cannot. */
+  wireguardObstacle?(): string | undefined;
+  /** Runs this host's part of one round of a port probe. */
+  probePorts?(request: PortProbeRequest): Promise<PortProbeReply>;
   /** Receives the resources that pruning must spare whenever they change. */
   setPinnedResources?(pinned: PinnedResources): void;
   /** Receives the managers' addresses, without ports, whenever they change. */
@@ -163,6 +168,8 @@ export interface InitRequest {
   readonly availability: NodeSpec_Availability;
   readonly defaultAddressPool: string[];
   readonly subnetSize: number;
+  /** Ignored with `forceNewCluster`, which keeps the swarm's default. */
+  readonly wireguardByDefault?: boolean;
   readonly spec: ClusterSpec;
 }
 
@@ -286,6 +293,8 @@ export interface ControlApi {
     spec: ClusterSpec,
     rotation: { worker: boolean; manager: boolean; unlockKey: boolean },
   ): Promise<Cluster>;
+  /** Decides whether new overlay networks use WireGuard. The caller probes the ports first. */
+  setWireguardByDefault(isOn: boolean): Promise<void>;
   unlockKey(): Promise<string>;
   isLeader(): boolean;
   /** Warnings for `docker info`. */

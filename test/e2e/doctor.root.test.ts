@@ -207,6 +207,21 @@ test("closed ports and an MTU black hole are named", async () => {
   assert.match(findings.find(({ check }) => check === "mtu")?.why ?? "", /MTU is 1450, but only 11(6[2-9]|70) bytes/);
 });
 
+test("a node that joins behind a firewall has all of its blocked ports named in one run", async () => {
+  const token = await manager("swarm", "join-token", "-q", "worker");
+  await lab.ok("worker-1", "swarm", "leave");
+  await manager("node", "rm", "--force", "worker-1");
+  {
+    await using _ = await dropOnInput(lab, "worker-1", "th dport { 7946, 4789 }", "tcp sport 7946");
+    await lab.joinSwarm("worker-1", "--token", token, `${address("manager")}:2377`);
+    const { texts, checks } = await doctorReport(lab, "manager");
+    for (const port of ["TCP port 7946", "UDP port 7946", "UDP port 4789"])
+      assert.match(texts.join("\n"), new RegExp(`${port} is not reachable .*worker-1`));
+    assert.equal(checks.find(({ check }) => check === "data-path")?.status, "bad");
+  }
+  await eventually("the doctor finds nothing", async () => (await doctorReport(lab, "manager")).code === 0, 120_000);
+});
+
 const planted = {
   secret: "planted-secret-1",
   config: "planted-config-2",

@@ -180,7 +180,9 @@ test("every route responds as described", async () => {
   // Nothing listens at this CA. The image has no HAProxy, so the proxy keeps waiting for its configuration.
   const https = { email: "ops@shop.test", directory: "https://127.0.0.1:1/", image: "alpine" };
   await check("GET https/node/ports");
-  await check("GET https/node/paths");
+  await check("POST node/port-probe", "", { run: crypto.randomUUID(), self: 0, sends: [] });
+  await check("GET swarm/encryption");
+  await check("POST swarm/encryption", "", { default: "none" });
   await check("POST https/plan", "", https);
   await check("POST https/enable", "", https);
   await check("GET https", "https?probe=1");

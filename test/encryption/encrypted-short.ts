@@ -1,4 +1,4 @@
-/** The encrypted networks that `.ci/run` tests: ESP and WireGuard between two hosts, with no plaintext on the link. */
+/** The encrypted networks that `.ci/run` tests: ESP, and WireGuard by default, with no plaintext on the link. */
 // @user-mode
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -13,7 +13,7 @@ import { boxes, type Flow, flood, marker, reaches, printLosses } from "../vm/tra
 import { assertTunnelGuarded } from "../vm/tunnel-guard.ts";
 import { assertEncrypted, Wire } from "../vm/wire.ts";
 
-const networks = { esp: "encrypted", wireguard: "encrypted=wireguard" } as const;
+const networks = { esp: ["--opt", "encrypted"], wireguard: [] } as const;
 const ways = ["esp", "wireguard"] as const;
 const flows = ways.flatMap((net): Flow[] => [
   { net, from: "manager", to: "worker-1" },
@@ -25,7 +25,7 @@ let lab: TestLab;
 let wire: Wire;
 
 before(async () => {
-  lab = await TestLab.up("drenc", "10.217.0.0/24", { hosts: 2 });
+  lab = await TestLab.up("drenc", "10.217.0.0/24", { hosts: 2, settings: { "swarm-default-encryption": "wireguard" } });
   const shell = async (line: string) => ({ out: (await runCommand(["sh", "-c", line])).stdout });
   wire = new Wire({ dir, device: lab.lab.spec.bridge, run: shell }, marker);
   await lab.swarm();
@@ -42,8 +42,8 @@ async function allReachable(): Promise<void> {
 
 test("the first packets are encrypted", async () => {
   await using capture = await wire.capture();
-  for (const [net, option] of Object.entries(networks)) {
-    await lab.ok("manager", "network", "create", "-d", "overlay", "--attachable", "--opt", option, net);
+  for (const [net, options] of Object.entries(networks)) {
+    await lab.ok("manager", "network", "create", "-d", "overlay", "--attachable", ...options, net);
     await boxes(lab, net, ["manager", "worker-1"]);
   }
   await allReachable();

@@ -5,6 +5,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { bundles } from "../../packaging/tree.ts";
+import { hasKernelFeature } from "../../src/kernel/feature.ts";
 import { earlierCheckout } from "../support/earlier-version.ts";
 import { boxImage, openSite } from "../support/machine.ts";
 import { builtPackage, packageOf, repacked, version } from "../support/package.ts";
@@ -80,10 +81,12 @@ test("it prefers a private network, but only one that connects the hosts", async
     await server.run(`ip address add 203.0.113.${index + 1}/24 dev eth0`);
   assert.match(await laptop.run(`${ADD} --dry-run`), /three +admin@three +manager +10\.63\.42\.\d+ \(private\)/);
   await third.run(`ip route add blackhole ${second.address}`);
-  const plan = await laptop.run(`${ADD} --dry-run`);
+  if (hasKernelFeature("wireguard")) assert.match(await laptop.run(`${ADD} --dry-run`), /encrypted with WireGuard/);
+  else await refused(`${ADD} --dry-run`, /the kernel of one lacks WireGuard.*--encryption none/s);
+  const plan = await laptop.run(`${ADD} --dry-run --encryption none`);
   assert.match(
     plan,
-    /203\.0\.113\.3 \(public\).*not encrypted.*for host in 203\.0\.113\.1 203\.0\.113\.2 203\.0\.113\.3;/s,
+    /203\.0\.113\.3 \(public\).*is unencrypted.*for host in 203\.0\.113\.1 203\.0\.113\.2 203\.0\.113\.3;/s,
   );
   await third.run(`ip route delete blackhole ${second.address}`);
   await onAll("ip address flush dev eth0 to 203.0.113.0/24");

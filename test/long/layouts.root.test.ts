@@ -124,9 +124,10 @@ test("the printed join command works between two clouds, on a host with several 
   await join();
   assert.equal(await info("b", ".Swarm.NodeAddr"), publicIp(12));
   await serves();
-  await eventually("the doctor has both notes", async () => {
-    const { notes } = await doctorReport(lab, "a");
-    assert.match(notes.join("\n"), /b: it advertises 203\.0\.113\.12, which NAT.*Unencrypted overlay traffic/s);
+  await eventually("the doctor reports NAT and plaintext", async () => {
+    const { notes, texts } = await doctorReport(lab, "a");
+    assert.match(notes.join("\n"), /b: it advertises 203\.0\.113\.12, which NAT/);
+    assert.match(texts.join("\n"), /unencrypted overlay traffic goes to public addresses/);
     return true;
   });
 });

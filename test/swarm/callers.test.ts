@@ -32,6 +32,7 @@ const expectedCallers: Record<string, string[]> = {
   "CA/GetRootCACertificate": anyone,
   NodeCA: anyone,
   "Nodes/Readmit": anyone,
+  "Nodes/ProbeJoin": anyone,
   "Nodes/ReportDuplicate": nodes,
   Dispatcher: nodes,
   LogBroker: nodes,

@@ -45,6 +45,8 @@ import type { Manager, ManagerOptions } from "../../src/swarm/manager/types.ts";
 import { connectEtcd } from "../../src/swarm/store/etcd/client.ts";
 import { eventually } from "../support/wait.ts";
 import { taskToJson } from "../../src/api/swarm/convert/task.ts";
+import { Nodes } from "#proto/skein/swarm/nodes_pb.js";
+import { anonymousConnection } from "../../src/swarm/ca/transport.ts";
 
 const encode = (text: string) => new TextEncoder().encode(text);
 const decode = (bytes: Uint8Array | undefined) => new TextDecoder().decode(bytes);
@@ -578,4 +580,39 @@ test("two root rotations: nodes renew, old and new certificates interoperate, th
   const late = await joinAs(tokens()?.worker ?? "");
   assert.equal(verifyChain(late.certPem, root()), undefined);
   await describe(late, root(), root());
+});
+
+test("a swarm that encrypts by default admits only a host that has probed WireGuard, and tells Docker why", async () => {
+  const own = mkdtempSync(join(tmpdir(), "skein-manager-"));
+  const keys = await bootstrapCluster(own);
+  const bootstrap = {
+    clusterSpec: create(ClusterSpecSchema),
+    keys,
+    defaultAddressPool: [],
+    subnetSize: 0,
+    dataPathPort: 0,
+  };
+  const encrypting = await startManager({
+    ...options(),
+    stateDir: own,
+    bootstrap: { ...bootstrap, forceNewCluster: false, wireguardByDefault: true },
+  });
+  try {
+    const { control, localAddr } = encrypting;
+    assert.equal(control.named("network", "ingress")?.spec?.driverConfig?.options.encrypted, "wireguard");
+    using channel = disposable(anonymousConnection(localAddr, decode(control.cluster().rootCa?.caCert)));
+    const request = {
+      csr: encode((await createCsr()).csrPem),
+      token: control.cluster().rootCa?.joinTokens?.worker ?? "",
+    };
+    const ca = channel.client(NodeCA);
+    await assert.rejects(ca.issueNodeCertificate(request), /WireGuard \(UDP port 51872\), so Docker Engine/);
+    assert.ok((await ca.issueNodeCertificate({ ...request, canProbeWireguard: true })).needsWireguardProbe);
+    await assert.rejects(channel.client(Nodes).probeJoin({ token: "x" }), /valid join token/);
+    assert.equal(control.nodes().length, 1);
+    assert.ok((await ca.issueNodeCertificate({ ...request, hasProbedWireguard: true })).nodeId);
+  } finally {
+    await encrypting.close();
+    rmSync(own, { recursive: true, force: true });
+  }
 });

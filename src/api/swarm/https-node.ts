@@ -78,15 +78,6 @@ export function httpsNodeRoutes(engine: Engine): ApiRoute[] {
     // Lists the programs and containers that have port 80 or 443 of this host.
     nodeRoute(httpsCalls.portHolders, () => portHolders(engine)),
 
-    // Probes the data paths to the other nodes, for the choice of the proxy network's encryption.
-    nodeRoute(httpsCalls.paths, async () =>
-      (await engine.network.dataPaths.survey()).paths.map(({ host, encryption, state }) => ({
-        host,
-        encryption,
-        state,
-      })),
-    ),
-
     // Lists the listening sockets of a task that has a domain.
     nodeRoute(httpsCalls.sockets, async ({ taskId }) => {
       const { Id } = await runningContainerOf(engine, taskId);

@@ -5,6 +5,7 @@ import type { ApiRoute } from "../http/router.ts";
 import { alertRoutes } from "./alerts.ts";
 import { currentCopyRoutes } from "./current-copy.ts";
 import { planRoutes } from "./dry-run.ts";
+import { encryptionRoutes } from "./encryption.ts";
 import { httpsRoutes } from "./https.ts";
 import { jobRoutes } from "./jobs.ts";
 import { searchRoutes } from "./log-search.ts";
@@ -41,6 +42,7 @@ const membershipRoutes = new Set(["/swarm/init", "/swarm/join", "/swarm/leave", 
 export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
   const routes = [
     ...swarmRoutes(api),
+    ...encryptionRoutes(api),
     ...nodeRoutes(api),
     ...serviceRoutes(api),
     ...taskRoutes(api),

@@ -2,6 +2,7 @@
 import type { Config, Network, Node, Secret, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ErrorCode, invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
+import type { DefaultEncryption } from "../../base/net/default-encryption.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import type { AlerterOptions } from "../../diagnostics/alerts/alerter.ts";
 import type { Tracer } from "../../diagnostics/trace/types.ts";
@@ -23,6 +24,8 @@ export interface SwarmApi {
   readonly interfaces: () => import("../../engine/swarm/address.ts").HostInterface[];
   /** The address or interface that `swarm init` advertises if the request names none. */
   readonly advertise?: string | undefined;
+  /** The default encryption of a swarm that `swarm init` creates. Without it, the data path address decides. */
+  readonly defaultEncryption?: DefaultEncryption | undefined;
   /** If no registry has the spec's image tag, pins an image of the swarm's nodes in the spec. Returns warnings. */
   readonly pinImage: (deployment: Omit<Deployment, "wasLookedUp">) => Promise<string[]>;
   /** Finds a local network by name or ID, to explain why a service cannot use it. */

@@ -2,8 +2,10 @@
 import { clone } from "@bufbuild/protobuf";
 import { ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { invalid } from "../../base/errors.ts";
+import { encryptionForAddress, isDefaultEncryption } from "../../base/net/default-encryption.ts";
 import { resolveInit, resolveJoin } from "../../engine/swarm/address.ts";
 import { checkAddressPools, checkDataPathPort } from "../../engine/swarm/pool.ts";
+import { parseHostPort } from "../../swarm/node/addresses.ts";
 import { alreadyInSwarm } from "../../swarm/node/messages.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
@@ -56,6 +58,11 @@ export function swarmRoutes(api: SwarmApi): ApiRoute[] {
       const spec = mergeSwarmSpec(body.Spec, defaultClusterSpec());
       const autoLock = body.AutoLockManagers || body.Spec.EncryptionConfig.AutoLockManagers;
       if (spec.encryptionConfig) spec.encryptionConfig.autoLockManagers = autoLock;
+      const encryption =
+        body.DefaultEncryption ||
+        api.defaultEncryption ||
+        encryptionForAddress(addresses.dataPathAddr || parseHostPort(addresses.advertiseAddr).host);
+      if (!isDefaultEncryption(encryption)) throw invalid("DefaultEncryption: expected wireguard or none");
       const id = await nodeOf(api).init({
         ...addresses,
         autoAddress: !body.AdvertiseAddr && !api.advertise,
@@ -65,6 +72,7 @@ export function swarmRoutes(api: SwarmApi): ApiRoute[] {
         availability: availabilityOf(body.Availability),
         defaultAddressPool: pools,
         subnetSize,
+        wireguardByDefault: encryption === "wireguard",
         spec,
       });
       return json(id);

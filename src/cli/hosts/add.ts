@@ -1,6 +1,6 @@
 /** `skein hosts add`. Every step follows from the hosts' present state, so a second run completes an interrupted one. */
 import { call, type EngineAddress, engineRequest, targetOf } from "../../base/engine-client.ts";
-import { messageOf, SkeinError } from "../../base/errors.ts";
+import { invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import { dict, str } from "../../base/go-json.ts";
 import { formatHostPort } from "../../base/net/host-port.ts";
 import { singleQuoted } from "../../base/quoting.ts";
@@ -49,7 +49,7 @@ async function enterSwarm({ host, address }: PlannedHost, how: "init" | "join", 
 const pendingLabel = (names: readonly string[]) => ({ [PENDING_MANAGERS]: names.join(",") || undefined });
 
 /** Creates the swarm if there is none, and returns its current state. */
-async function ensureSwarm({ swarm, hosts, pool }: SetupPlan): Promise<ExistingSwarm> {
+async function ensureSwarm({ swarm, hosts, pool, encryption }: SetupPlan): Promise<ExistingSwarm> {
   if (swarm) return readExistingSwarm(swarm.manager);
   const [founder] = hosts;
   if (!founder) throw new Error("the plan has no host");
@@ -57,9 +57,13 @@ async function ensureSwarm({ swarm, hosts, pool }: SetupPlan): Promise<ExistingS
   await enterSwarm(founder, "init", {
     DefaultAddrPool: [pool],
     SubnetSize: 24,
+    DefaultEncryption: encryption,
     Spec: { Labels: pendingLabel(pending) },
   });
-  return readExistingSwarm(founder.host.session.engine);
+  const created = await readExistingSwarm(founder.host.session.engine);
+  if (created.encryption === encryption) return created;
+  await call(created.manager, { method: "POST", path: "/swarm/leave?force=true", timeoutMs: 0 });
+  throw invalid(`Skein on ${founder.host.name} is too old to encrypt by default; upgrade it, or use --encryption none`);
 }
 
 /** Returns a manager. */

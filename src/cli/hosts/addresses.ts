@@ -1,4 +1,6 @@
 /** Chooses the hosts' addresses from what the probes observed, and writes firewall rules. This file does no I/O. */
+
+import { WIREGUARD_PORT } from "../../base/net/port-probe.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";
 import type { HostSession } from "./session.ts";
 
@@ -74,7 +76,7 @@ export function chooseLayout(peers: readonly ProbePeer[], results: ProbeResults)
 /** The rules are prepended, so that those of a later host precede the denials. */
 export function firewallRules(addresses: readonly string[], dataPort: number): string {
   const tcp = `${MANAGER_PORT},7946`;
-  const udp = `${dataPort},7946,51872`;
+  const udp = `${dataPort},7946,${WIREGUARD_PORT}`;
   return `Admit only the swarm's hosts to TCP ${tcp}, UDP ${udp} and ESP, on every host and in your provider's firewall. With ufw:
   for host in ${addresses.join(" ")}; do
     sudo ufw prepend allow proto tcp from $host to any port ${tcp}

@@ -1,6 +1,7 @@
 /** Defines `skein hosts add` and `upgrade`. Their code is loaded on demand. */
 import { Command, InvalidArgumentError, Option } from "commander";
 import { formatSubnet, parseIpv4Subnet } from "../../base/net/address.ts";
+import { defaultEncryptions } from "../../base/net/default-encryption.ts";
 import { contextOption, hostOption } from "../engine-selection.ts";
 import { parseTimeout } from "../wait.ts";
 
@@ -65,6 +66,12 @@ export function hostsCommand(): Command {
       "--default-addr-pool <cidr>",
       "the range of a new swarm's overlay networks (default: one that the hosts do not use)",
       parsePool,
+    )
+    .addOption(
+      new Option(
+        "--encryption <method>",
+        "the default encryption of a new swarm's overlay networks (default: wireguard if it works, else none on private addresses)",
+      ).choices(defaultEncryptions),
     )
     .option("--context-name <name>", "the name of the Docker context to create (default: skein)", parseContextName)
     .action(async (logins, flags) => (await import("./add.ts")).addHosts(logins, flags));

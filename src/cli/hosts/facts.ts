@@ -1,6 +1,7 @@
 /** Logs in to hosts and reads their state, without changing it. */
 import { invalid, messageOf } from "../../base/errors.ts";
 import { parseCidr, type Subnet } from "../../base/net/address.ts";
+import { defaultEncryptions } from "../../base/net/default-encryption.ts";
 import type { HostSession, HostSessions } from "./session.ts";
 import { type HostEngine, readHostEngine } from "./swarm.ts";
 
@@ -32,6 +33,8 @@ systemctl --quiet is-active skeind.service && echo running
 [ -z "$(ls -A /var/lib/skein/swarm)" ] || echo membership
 grep -qs '"default-address-pools"' /etc/skein/skeind.json /etc/docker/daemon.json && echo pools
 { [ -e /etc/skein/skeind.json ] || grep -qs '"log-' /etc/docker/daemon.json; } && echo settings
+echo "encryption $(grep -so '"swarm-default-encryption" *: *"[a-z]*"' /etc/skein/skeind.json | cut -d '"' -f 4)"
+unshare --net sh -c 'ip link add probe type wireguard && ip address add fd00::1/128 dev probe' && echo wireguard
 for path in /usr/lib /var/tmp "$(ls -d /var/lib/skein || echo /var/lib)"; do
   echo "free $path $(df -Pk "$path" | tail -n 1 | tr -s ' ' | cut -d ' ' -f 4)"
 done
@@ -73,6 +76,9 @@ export function parseSurvey(output: string) {
     hasMembership: has("membership"),
     hasOwnPools: has("pools"),
     hasSettings: has("settings"),
+    hasWireguard: has("wireguard"),
+    /** The daemon's setting, if the host has one. */
+    defaultEncryption: defaultEncryptions.find((name) => name === first("encryption")),
     freeBytes: all("free").map(([path = "", kib]) => ({ path, bytes: Number(kib) * 1024 })),
     addresses: addresses.map((cidr) => cidr.replace(/\/\d+$/, "")),
     /** The IPv4 ranges that it reaches without its default route. */

@@ -1,8 +1,10 @@
 /** Decides each host's role, and describes what `skein hosts add` will do. This file does no I/O. */
 import { invalid } from "../../base/errors.ts";
 import { canonicalIp } from "../../base/net/address.ts";
+import type { DefaultEncryption } from "../../base/net/default-encryption.ts";
+import { WIREGUARD_PORT } from "../../base/net/port-probe.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";
-import { count } from "../../base/text.ts";
+import { count, shown } from "../../base/text.ts";
 import { table } from "../show/table.ts";
 import { firewallRules, MANAGER_PORT, swarmPorts } from "./addresses.ts";
 import { isMember, needsPackage, overlapsOf, overlayPools } from "./checks.ts";
@@ -30,6 +32,9 @@ export interface SetupPlan {
   readonly hosts: readonly PlannedHost[];
   /** The address pool of a new swarm. */
   readonly pool: string;
+  readonly encryption: DefaultEncryption;
+  /** Why a new swarm cannot use WireGuard. */
+  readonly wireguardProblems?: readonly string[];
 }
 
 export const dataPortOf = (swarm: ExistingSwarm | undefined): number => swarm?.dataPort || 4789;
@@ -89,9 +94,18 @@ export const newPortsOf = ({ host, steps }: PlannedHost, swarm: ExistingSwarm | 
   ...(isMember(host) ? [] : swarmPorts(dataPortOf(swarm))),
 ];
 
-export const nodeAddresses = ({ swarm, hosts }: SetupPlan): string[] => [
+export const nodeAddresses = ({ swarm, hosts }: Pick<SetupPlan, "swarm" | "hosts">): string[] => [
   ...new Set([...(swarm?.nodes ?? []), ...hosts].flatMap(({ address }) => canonicalIp(address) ?? [])),
 ];
+
+function encryptionNote(plan: SetupPlan): string {
+  const { encryption, wireguardProblems = [] } = plan;
+  if (encryption === "wireguard")
+    return `New overlay networks are encrypted with WireGuard, on UDP port ${WIREGUARD_PORT}.`;
+  const where = nodeAddresses(plan).some(isPublicAddress) ? ", although the swarm uses public addresses" : "";
+  const why = wireguardProblems.length > 0 ? `, because ${shown(wireguardProblems)}` : "";
+  return `Traffic between the hosts' containers is unencrypted by default${where}${why}. To change that later, run: skein swarm encryption wireguard`;
+}
 
 function planNotes(plan: SetupPlan): string[] {
   const { swarm, hosts, pool } = plan;
@@ -124,12 +138,10 @@ function planNotes(plan: SetupPlan): string[] {
       "The bundled containerd and runc come from Debian, and are past their upstream support. For production, also install " +
         "supported releases in /usr/local/bin; Skein then uses those.",
     );
-  if (taking("create swarm", "join").length > 0 && nodeAddresses(plan).some(isPublicAddress))
-    notes.push(
-      "The swarm uses public addresses, and overlay networks are not encrypted by default. Give each the option " +
-        "encrypted=wireguard (driver_opts in a Compose file), or use a private network or a VPN (docs/reference/layouts.md).",
-      `No firewall is changed. ${firewallRules(nodeAddresses(plan), dataPortOf(swarm))}`,
-    );
+  if (taking("create swarm", "join").length === 0) return notes;
+  notes.push(encryptionNote(plan));
+  if (nodeAddresses(plan).some(isPublicAddress))
+    notes.push(`No firewall is changed. ${firewallRules(nodeAddresses(plan), dataPortOf(swarm))}`);
   return notes;
 }
 

@@ -1,5 +1,8 @@
 /** Runs every check of `skein hosts add`, and returns its plan. It changes no host. */
+
+import type { DefaultEncryption } from "../../base/net/default-encryption.ts";
 import { splitHostPort } from "../../base/net/host-port.ts";
+import { isPublicAddress } from "../../base/policy/destinations.ts";
 import type { EngineFlags } from "../engine-selection.ts";
 import { writeStderr } from "../output.ts";
 import { chooseLayout, firewallRules, type ProbePeer } from "./addresses.ts";
@@ -14,6 +17,7 @@ import {
   overlapsOf,
   spaceProblems,
 } from "./checks.ts";
+import { chooseDefaultEncryption, wireguardPort, wireguardProblems } from "./encryption.ts";
 import { measureClock, refuseProblems, type SurveyedHost } from "./facts.ts";
 import { managerLogin } from "./find-swarm.ts";
 import {
@@ -40,6 +44,7 @@ export interface HostsFlags extends EngineFlags {
 
 export interface PreflightFlags extends HostsFlags, RoleFlags {
   readonly defaultAddrPool?: string;
+  readonly encryption?: DefaultEncryption;
 }
 
 /** Returns the problems, or only prints them if `--ignore` names their check. */
@@ -59,7 +64,12 @@ const servedPorts = (node: ListedNode | undefined): string[] =>
   node ? ["7946/tcp", ...(node.isReachable ? [`${splitHostPort(node.managerAddress)?.port}/tcp`] : [])] : [];
 
 /** The listed hosts and the other running nodes. One with a known address comes first, and so decides the network. */
-async function peersOf(sessions: HostSessions, hosts: readonly PlannedHost[], swarm: ExistingSwarm | undefined) {
+async function peersOf(
+  sessions: HostSessions,
+  hosts: readonly PlannedHost[],
+  swarm: ExistingSwarm | undefined,
+  probesWireguard: boolean,
+) {
   const peers: (ProbePeer & { planned?: PlannedHost })[] = [];
   const login = swarm && managerLogin(swarm);
   for (const node of swarm?.nodes ?? []) {
@@ -74,7 +84,7 @@ async function peersOf(sessions: HostSessions, hosts: readonly PlannedHost[], sw
       session,
       planned,
       addresses: planned.address ? [planned.address] : addresses,
-      newPorts: newPortsOf(planned, swarm),
+      newPorts: [...newPortsOf(planned, swarm), ...(probesWireguard && !isMember(planned.host) ? [wireguardPort] : [])],
       servedPorts: servedPorts(swarm?.nodes.find(({ id }) => id === engine?.nodeId)),
     });
   }
@@ -114,9 +124,13 @@ export async function planSetup(
     ...(swarm && flags.defaultAddrPool && !swarm.pools.includes(pool)
       ? ["--default-addr-pool cannot change an existing swarm"]
       : []),
+    ...(swarm && flags.encryption && flags.encryption !== swarm.encryption
+      ? [`--encryption cannot change an existing swarm; run skein swarm encryption ${flags.encryption} first`]
+      : []),
   ]);
   const roles = planHosts(hosts, swarm, flags);
-  if (roles.every((planned) => newPortsOf(planned, swarm).length === 0)) return { swarm, pool, hosts: roles };
+  if (swarm && roles.every((planned) => newPortsOf(planned, swarm).length === 0))
+    return { swarm, pool, hosts: roles, encryption: swarm.encryption };
   refuseProblems(
     roles.flatMap((planned) =>
       newPortsOf(planned, swarm)
@@ -124,16 +138,29 @@ export async function planSetup(
         .map((port) => `another program uses the port ${port} of ${planned.host.name}; see ss -lnptu there`),
     ),
   );
-  const peers = await peersOf(sessions, roles, swarm);
+  const given = swarm?.encryption ?? flags.encryption ?? roles[0]?.host.defaultEncryption;
+  const hostProblems = joining.flatMap(wireguardProblems);
+  const probesWireguard = given !== "none" && !joining.some(({ usedPorts }) => usedPorts.includes(wireguardPort));
+  const peers = await peersOf(sessions, roles, swarm, probesWireguard);
   const layout = chooseLayout(peers, await probePeers(peers));
   const otherAddresses = "give each host's address with --advertise-addr HOST=ADDRESS";
   if (!layout) refuseProblems([`the hosts have no distinct addresses on a common network; ${otherAddresses}`]);
   const addressOf = (role: PlannedHost) => layout?.addresses[peers.findIndex(({ planned }) => planned === role)] ?? "";
   const plan = { swarm, pool, hosts: roles.map((role) => ({ ...role, address: addressOf(role) })) };
-  const blocked = (layout?.blocked ?? []).map(
-    ({ from, to, address, ports }) => `${from} cannot reach ${to} at ${address} on ${ports.join(", ")}`,
-  );
-  if (blocked.length > 0)
+  const blockedOn = (isWanted: (port: string) => boolean) =>
+    (layout?.blocked ?? []).flatMap(({ from, to, address, ports }) =>
+      ports.some(isWanted) ? `${from} cannot reach ${to} at ${address} on ${ports.filter(isWanted).join(", ")}` : [],
+    );
+  // Once WireGuard is decided, its port is needed like any other.
+  const blocked = blockedOn((port) => given === "wireguard" || port !== wireguardPort);
+  const closedToWireguard = given ? [] : blockedOn((port) => port === wireguardPort);
+  const { encryption, reasons, refusals } = chooseDefaultEncryption({
+    given,
+    isNewSwarm: !swarm,
+    hasPublicAddress: nodeAddresses(plan).some(isPublicAddress),
+    problems: [...hostProblems, ...closedToWireguard],
+  });
+  if (blocked.length > 0 || (refusals.length > 0 && closedToWireguard.length > 0))
     writeStderr(
       `${firewallRules(nodeAddresses(plan), dataPortOf(swarm))}\nFor another network, or behind NAT, ${otherAddresses}.\n\n`,
     );
@@ -144,6 +171,7 @@ export async function planSetup(
       "ranges",
       joining.flatMap((host) => bridgeProblems(host, nodeAddresses(plan))),
     ),
+    ...refusals,
   ]);
-  return plan;
+  return { ...plan, encryption, wireguardProblems: reasons };
 }

@@ -1,7 +1,8 @@
 /** Reads and changes a swarm through the Engine API. Tokens travel only in the bodies of requests. */
 import { call, type EngineAddress } from "../../base/engine-client.ts";
-import { invalid, messageOf, unavailable } from "../../base/errors.ts";
+import { invalid, messageOf, SkeinError, unavailable } from "../../base/errors.ts";
 import { anything, bool, dict, int, list, str, struct } from "../../base/go-json.ts";
+import { type DefaultEncryption, ENCRYPTION_PATH } from "../../base/net/default-encryption.ts";
 import { splitHostPort } from "../../base/net/host-port.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { formatSeconds } from "../../base/time/duration.ts";
@@ -39,6 +40,7 @@ const swarmShape = struct({
   Spec: struct({ Labels: dict(str), EncryptionConfig: struct({ AutoLockManagers: bool }) }),
 });
 const networkShape = struct({ Name: str, Scope: str, IPAM: struct({ Config: list(struct({ Subnet: str })) }) });
+const encryptionShape = struct({ default: str });
 const objectShape = struct({ Version: struct({ Index: int }), Spec: dict(anything) });
 
 export type HostEngine = Awaited<ReturnType<typeof readHostEngine>>;
@@ -75,6 +77,18 @@ export async function listNodes(manager: EngineAddress) {
   }));
 }
 
+/** Skein 0.6 has neither the route nor a default. */
+async function readDefaultEncryption(manager: EngineAddress): Promise<DefaultEncryption> {
+  try {
+    return encryptionShape(await call(manager, { path: ENCRYPTION_PATH }), "").default === "wireguard"
+      ? "wireguard"
+      : "none";
+  } catch (error) {
+    if (error instanceof SkeinError && error.code === "notFound") return "none";
+    throw error;
+  }
+}
+
 export async function readExistingSwarm(manager: EngineAddress) {
   const engine = await readHostEngine(manager);
   if (!engine.version)
@@ -89,6 +103,7 @@ export async function readExistingSwarm(manager: EngineAddress) {
     manager,
     managerId: engine.nodeId,
     nodes: await listNodes(manager),
+    encryption: await readDefaultEncryption(manager),
     dataPort: DataPathPort,
     pools: DefaultAddrPool,
     subnets: networks

@@ -13,9 +13,11 @@ import { NodeFailure, queryNode, queryNodes } from "../../engine/swarm/node-quer
 import { validityOf } from "../../swarm/ca/certificates.ts";
 import { httpsStatus } from "../../swarm/https/status.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
+import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { alertFindings } from "../health/alert-findings.ts";
 import { dataPathPortOf, ownSubject } from "../health/blocked-paths.ts";
 import { subjectOf } from "../health/findings.ts";
+import { blockedPortsOf } from "./blocked-ports.ts";
 import {
   type CheckedNode,
   type DoctorFacts,
@@ -44,17 +46,20 @@ export async function collectFacts(
   const node = ctx.swarm()?.node;
   const local = node?.local();
   const ownId = local?.nodeId;
-  const [facts, { control, manager, others }] = await Promise.all([
+  const [facts, { control, manager, others, blockedPorts }] = await Promise.all([
     localFacts(),
     (async () => {
       const found = node && local?.isManager && local.state === "active" ? await withQuorum(ctx, node) : {};
       const ready = found.control
         ?.nodes()
         .filter(({ id, status }) => id !== ownId && status?.state === NodeStatus_State.READY);
-      return {
-        ...found,
-        others: found.control ? await askNodes(ctx, found.control, ready ?? [], deadline.signal) : [],
-      };
+      const [others, blockedPorts] = found.control
+        ? await Promise.all([
+            askNodes(ctx, found.control, ready ?? [], deadline.signal),
+            probePorts(ctx, found.control, deadline.signal),
+          ])
+        : [[], []];
+      return { ...found, others, blockedPorts };
     })(),
   ]);
   const own = { subject: ownSubject(ctx), facts, askedAt: facts.receivedAt, answeredAt: facts.sentAt };
@@ -65,6 +70,7 @@ export async function collectFacts(
     dataPathPort: dataPathPortOf(ctx),
     checked: [own, ...others.filter((node) => "facts" in node)],
     unchecked: others.filter((node) => "reason" in node),
+    blockedPorts,
     swarm: control && { ...swarmFacts(control), https: httpsStatus(control, clock.now()) },
     manager,
   };
@@ -104,6 +110,16 @@ async function askNodes({ clock }: EngineContext, control: ControlApi, nodes: re
         : { subject, reason: outcome.failure.reason, message: outcome.failure.message };
     },
   );
+}
+
+/** If the time runs out, the other checks still show which paths were not probed. */
+function probePorts({ clock, network }: EngineContext, control: ControlApi, signal: AbortSignal) {
+  const alive = network.view.gossip()?.members.filter(({ state }) => state === "alive") ?? [];
+  const context = { caller: moveNodesOf(control).caller, clock, signal };
+  return blockedPortsOf(control, new Set(alive.map(({ address }) => address)), context).catch((error) => {
+    if (!signal.aborted) throw error;
+    return [];
+  });
 }
 
 function validity(pem: Uint8Array | undefined) {

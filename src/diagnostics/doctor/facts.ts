@@ -4,6 +4,7 @@
  */
 import * as z from "zod";
 import type { Network, Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ProbeChannel } from "../../base/net/port-probe.ts";
 import type { NodeFailure } from "../../engine/swarm/node-query.ts";
 import { nestedVolumeList, writtenAnonymousVolume } from "../../swarm/calls/check-calls.ts";
 import type { HttpsStatus } from "../../swarm/https/types.ts";
@@ -159,6 +160,16 @@ export interface UncheckedNode {
   readonly message: string;
 }
 
+/** A port on which a node's direct probes did not reach another node. */
+export interface BlockedPort {
+  readonly from: FindingSubject;
+  readonly to: FindingSubject;
+  /** Their advertised addresses. */
+  readonly source: string;
+  readonly address: string;
+  readonly channel: ProbeChannel;
+}
+
 /** The swarm's state, read from the store of a manager with quorum. */
 export interface SwarmFacts {
   readonly nodes: readonly Node[];
@@ -179,6 +190,7 @@ export interface DoctorFacts extends Pick<DoctorReport, "scope" | "host" | "at">
   readonly dataPathPort: number;
   readonly checked: readonly CheckedNode[];
   readonly unchecked: readonly UncheckedNode[];
+  readonly blockedPorts?: readonly BlockedPort[];
   readonly swarm?: SwarmFacts | undefined;
   /** Present on managers only. `error` is set if the manager has no quorum. `warnings` come from its store. */
   readonly manager?: { readonly error?: string; readonly warnings: readonly string[] } | undefined;

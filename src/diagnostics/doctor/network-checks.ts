@@ -1,13 +1,10 @@
-/** The checks between nodes: the manager port, the gossip port, the data path and its MTU. Pure. */
+/** The checks of the manager port and the gossip port. Pure. */
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { hostOfAddress } from "../../base/net/host-port.ts";
-import { isPublicAddress } from "../../base/policy/destinations.ts";
+import type { ProbeChannel } from "../../base/net/port-probe.ts";
 import { count, shown } from "../../base/text.ts";
-import { isLossy, isSevere } from "../../network/trace/protocol.ts";
-import { exchangeEvidence } from "../health/evidence.ts";
 import { aboutHost, type FindingSubject, finding, subjectOf } from "../health/findings.ts";
 import { type BrokenLink, endsOf, groupLinks } from "../health/links.ts";
-import { pathFindings } from "../health/path-findings.ts";
 import type { Finding } from "../health/types.ts";
 import type { DoctorFacts } from "./facts.ts";
 import type { CheckOutcome } from "./types.ts";
@@ -16,7 +13,7 @@ import type { CheckOutcome } from "./types.ts";
  * Returns a function that looks up a host by its address. `isDown` marks a node that the managers know to be down. Such
  * a node is already reported, so callers ignore failed probes to it.
  */
-function hostFinder({
+export function hostFinder({
   swarm,
   checked,
 }: DoctorFacts): (address: string) => { subject: FindingSubject; isDown: boolean } {
@@ -54,6 +51,35 @@ const doubtfulAddresses = (facts: DoctorFacts): Set<string> =>
       problems.some(({ code }) => code === "address-wrong" || code === "address-unreachable") ? address : [],
     ),
   ]);
+
+/** The links on which the direct probes of a channel were lost, unless a wrong address or a missing route explains it. */
+export function blockedLinks(facts: DoctorFacts, channel: ProbeChannel): BrokenLink[] {
+  const doubtful = doubtfulAddresses(facts);
+  const lacksRoute = (from: string, to: string) =>
+    facts.checked.some(
+      ({ facts: { address, gossip } }) =>
+        address === from && gossip.peers.some((peer) => peer.address === to && peer.noRoute),
+    );
+  return (facts.blockedPorts ?? [])
+    .filter((port) => port.channel === channel && !doubtful.has(port.address))
+    .filter(({ source, address }) => !lacksRoute(source, address) && !lacksRoute(address, source))
+    .map(({ from, to }) => ({ from, to, isDirected: true }));
+}
+
+export const pairKey = (...ends: FindingSubject[]): string =>
+  ends
+    .map(({ about, name }) => about || name)
+    .sort()
+    .join(" ");
+
+/** Omits the links between nodes of which `known` has a link, in either direction. */
+export function exceptPairs(
+  links: readonly BrokenLink[],
+  known: readonly Pick<BrokenLink, "from" | "to">[],
+): BrokenLink[] {
+  const pairs = new Set(known.map(({ from, to }) => pairKey(from, to)));
+  return links.filter(({ from, to }) => !pairs.has(pairKey(from, to)));
+}
 
 function closedPort(check: "manager" | "gossip", port: string, links: readonly BrokenLink[], why: string): Finding[] {
   return groupLinks(links).map((group) => {
@@ -160,8 +186,8 @@ export function checkGossip(facts: DoctorFacts): CheckOutcome {
         why: "no node's connections to the managers come from it",
       }),
     ),
-    ...closedPort("gossip", "TCP port 7946", tcp, effect),
-    ...closedPort("gossip", "UDP port 7946", udp, effect),
+    ...closedPort("gossip", "TCP port 7946", [...tcp, ...blockedLinks(facts, "gossip-tcp")], effect),
+    ...closedPort("gossip", "UDP port 7946", [...udp, ...exceptPairs(blockedLinks(facts, "gossip-udp"), udp)], effect),
   ];
   const observed = probes.length > 0 ? `${count(probes.length, "peer")} probed on port 7946` : "";
   return {
@@ -184,111 +210,4 @@ function incompleteGossip({ swarm, checked }: DoctorFacts): Finding[] {
   const what = `gossip knows only ${worst.facts.gossip.members} of the ${ready} ready nodes`;
   const why = rest.length > 0 ? `members are also missing on ${shown(rest.map(({ subject }) => subject.name))}` : "";
   return [finding("gossip-incomplete", worst.subject, { what, why, key: "members" })];
-}
-
-/** Lists the data paths that the nodes probed, with both ends identified. Omits paths to nodes that are down. */
-function surveyed(facts: DoctorFacts) {
-  const hostAt = hostFinder(facts);
-  return facts.checked.flatMap(({ subject: reporter, facts: { dataPaths } }) =>
-    dataPaths.paths.flatMap((path) => {
-      const { subject, isDown } = hostAt(path.nodeAddress);
-      return isDown ? [] : { ...path, reporter, peer: subject.about ? subject : aboutHost(path.host) };
-    }),
-  );
-}
-
-type Surveyed = ReturnType<typeof surveyed>;
-
-const groupsOf = (paths: Surveyed) =>
-  groupLinks(paths.map(({ reporter, peer }) => ({ from: reporter, to: peer, isDirected: false }))).map((group) => ({
-    group,
-    members: paths.filter(({ reporter, peer }) => [reporter.name, peer.name].includes(group.center.name)),
-  }));
-
-function lossFindings(paths: Surveyed): Finding[] {
-  return groupsOf(paths.filter(({ loss }) => loss && isLossy(loss))).map(({ group, members }) => {
-    const sum = (key: "sent" | "lost") => members.reduce((total, { loss }) => total + (loss?.[key] ?? 0), 0);
-    const loss = { sent: sum("sent"), lost: sum("lost") };
-    const why = `${loss.lost} of ${loss.sent} pings through the overlay got no reply`;
-    return finding("packet-loss", group.center, {
-      what: `packets are lost ${endsOf(group)}`,
-      why,
-      isMild: !isSevere(loss),
-    });
-  });
-}
-
-function tcpFindings(paths: Surveyed): Finding[] {
-  return groupsOf(paths.filter(({ tcp }) => tcp && tcp.state !== "ok")).map(({ group, members }) => {
-    const all = members.flatMap(({ tcp, reporter, peer }) =>
-      tcp ? exchangeEvidence(tcp, reporter.name, peer.name) : [],
-    );
-    const { sender, text: why } = all.find((cause) => cause.sender) ?? all[0] ?? { sender: undefined, text: "" };
-    const what = `pings pass through the overlay ${endsOf(group)}, but TCP segments are lost`;
-    const subject = members.flatMap(({ reporter, peer }) => [reporter, peer]).find(({ name }) => name === sender);
-    return subject
-      ? finding("overlay-checksum", subject, { what, why })
-      : finding("overlay-tcp", group.center, { what, why });
-  });
-}
-
-function plaintextNotes(paths: Surveyed): string[] {
-  const hosts = new Set(
-    paths.flatMap(({ encryption, host }) => (encryption === "none" && isPublicAddress(host) ? host : [])),
-  );
-  if (hosts.size === 0) return [];
-  return [
-    `Unencrypted overlay traffic goes to public addresses: ${shown([...hosts].sort())}. To encrypt it, create the networks, including ingress, with \`--opt encrypted=wireguard\` (or \`--opt encrypted\` without NAT), or run the swarm over a VPN.`,
-  ];
-}
-
-const NO_PATHS = "no overlay network spans two hosts";
-
-export function checkDataPath(facts: DoctorFacts): CheckOutcome {
-  const paths = surveyed(facts);
-  const blocked = paths.flatMap((path) => (path.blocked ? { ...path, direction: path.blocked } : []));
-  const open = paths
-    .filter(({ state }) => state === "unknown")
-    .map(({ reporter, peer }) => `${reporter.name} to ${peer.name}`);
-  const left = facts.checked.reduce(
-    (sum, { facts: { dataPaths } }) => sum + dataPaths.total - dataPaths.paths.length,
-    0,
-  );
-  const judged = paths.length - open.length;
-  return {
-    findings: [...pathFindings(blocked, facts.dataPathPort), ...lossFindings(paths), ...tcpFindings(paths)],
-    observed:
-      judged > 0
-        ? `${count(judged, "path")} probed through VXLAN on UDP port ${facts.dataPathPort}, ${paths.filter(({ tcp }) => tcp).length} also with TCP`
-        : "",
-    skipped: paths.length > 0 ? "no probe was conclusive" : NO_PATHS,
-    notes: [
-      ...plaintextNotes(paths),
-      ...(open.length > 0
-        ? [`No verdict, as is usual while a node joins or restarts, on the data path from ${shown(open)}.`]
-        : []),
-      ...(left > 0 ? [`${count(left, "more data path")} only have the periodic check.`] : []),
-    ],
-  };
-}
-
-export function checkMtu(facts: DoctorFacts): CheckOutcome {
-  const paths = surveyed(facts).filter(({ state, loss }) => state === "ok" && !loss?.lost);
-  const narrow = paths.flatMap(({ largest, ...path }) => (largest === undefined ? [] : { ...path, largest }));
-  const findings = [...Map.groupBy(narrow, ({ network }) => network)].flatMap(([network, same]) => {
-    const largest = Math.min(...same.map((path) => path.largest));
-    const mtu = Math.max(...same.map((path) => path.mtu));
-    return groupLinks(same.map(({ reporter, peer }) => ({ from: reporter, to: peer, isDirected: false }))).map(
-      (group) =>
-        finding("overlay-mtu", group.center, {
-          what: `large packets on network ${network} are lost ${endsOf(group)}`,
-          why: `its MTU is ${mtu}, but only ${largest} bytes were seen to pass; connections open and then hang`,
-          excess: mtu - largest,
-          mtu: largest,
-          key: network,
-        }),
-    );
-  });
-  const observed = paths.length > 0 ? `${count(paths.length, "path")} probed with packets of the full size` : "";
-  return { findings, observed, skipped: "no working data path" };
 }

@@ -332,6 +332,11 @@ export const doctorKinds = {
     "bad",
     `Check that the nodes reach each other's advertised addresses, also behind NAT. ${GOSSIP_PORT} Compare \`skein show gossip\` with \`docker node ls\`, and see ${DAEMON_LOG}.`,
   ),
+  "plaintext-public": kind(
+    "data-path",
+    "warn",
+    "Run `skein swarm encryption wireguard`, and create these networks again. With Docker nodes, create them with `--opt encrypted`, or run the swarm over a VPN.",
+  ),
   "packet-loss": kind(
     "data-path",
     "bad",

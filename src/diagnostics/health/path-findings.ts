@@ -1,6 +1,6 @@
 /** Turns the blocked data paths that nodes report into findings. Pure. */
 import type { BlockedPath } from "#proto/docker/swarmkit/objects_pb.js";
-import { WIREGUARD_PORT } from "../../network/types.ts";
+import { WIREGUARD_PORT } from "../../base/net/port-probe.ts";
 import { shown } from "../../base/text.ts";
 import { finding, type FindingSubject } from "./findings.ts";
 import { type BrokenLink, endsOf, groupLinks } from "./links.ts";

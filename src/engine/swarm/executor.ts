@@ -8,6 +8,7 @@ import { Mutex } from "../../base/async.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import type { PortProbeReply, PortProbeRequest } from "../../base/net/port-probe.ts";
 import type { GossipKey } from "../../gossip/types.ts";
 import type { ClusterNetworking } from "../../network/types.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/specs/templates.ts";
@@ -141,6 +142,14 @@ export class HostExecutor implements Executor {
   setWireguardHosts(update: WireguardHosts | undefined): Promise<void> {
     const hosts = update?.hosts.map(({ publicKey, port, address, seen }) => ({ publicKey, port, address, seen }));
     return this.#options.engine.network.setWireguardHosts(hosts);
+  }
+
+  wireguardObstacle(): string | undefined {
+    return this.#options.engine.network.wireguardObstacle();
+  }
+
+  probePorts(request: PortProbeRequest): Promise<PortProbeReply> {
+    return this.#options.engine.network.probePorts(request);
   }
 
   setPinnedResources({ volumes, images, directories, services }: PinnedResources): void {

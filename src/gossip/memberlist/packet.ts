@@ -3,6 +3,7 @@
  * supports it, and encrypted. The receiver reverses these steps; compound and compress messages may nest.
  */
 import { crc32 } from "node:zlib";
+import { portProbeMark } from "../../base/net/port-probe.ts";
 import { ENCRYPTION_OVERHEAD, type Keyring } from "./crypto.ts";
 import { lzwDecode, lzwEncode } from "./lzw.ts";
 import { messageType, typed } from "./messages.ts";
@@ -98,7 +99,8 @@ export function decodePacket(
   }
   const plain = keyring.open(packet);
   if (!plain || plain.length === 0) {
-    dropped("undecryptable");
+    // A port probe is no sign of a sender with other keys.
+    if (packet.indexOf(portProbeMark) !== 0) dropped("undecryptable");
     return;
   }
   let body = plain;

@@ -4,8 +4,9 @@
  */
 import { generateKeyPairSync } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
-import { messageOf } from "../../base/errors.ts";
+import { errnoOf, messageOf } from "../../base/errors.ts";
 import { missingFeature } from "../../kernel/feature.ts";
+import { bindHostPort } from "../../kernel/sockets/socket.ts";
 import type { WireguardDevice, WireguardPeer } from "../../kernel/types.ts";
 import { openWireguard } from "../../kernel/encryption/wireguard.ts";
 import type { Core } from "../core.ts";
@@ -72,11 +73,21 @@ export class WireguardTunnels {
 
   /** Returns the reason why this host cannot use WireGuard, if any. */
   obstacle(): string | undefined {
-    const why = missingFeature("wireguard");
-    if (why !== undefined) return `this host's kernel has no WireGuard (module wireguard, and IPv6): ${why}`;
-    return this.#hosts
-      ? undefined
-      : "the managers of this swarm do not distribute WireGuard keys: they are not Skein managers";
+    const withoutKeys = "the managers of this swarm do not distribute WireGuard keys: they are not Skein managers";
+    return kernelObstacle() ?? (this.#hosts ? undefined : withoutKeys);
+  }
+
+  /** Returns the reason why this host could not create the device, if any. */
+  hostObstacle(): string | undefined {
+    const missing = kernelObstacle();
+    if (missing || this.#core.namespaces.find(WIREGUARD_KEY)) return missing;
+    try {
+      bindHostPort("udp", "", WIREGUARD_PORT)[Symbol.dispose]();
+      return undefined;
+    } catch (error) {
+      if (errnoOf(error) !== "EADDRINUSE") throw error;
+      return `another program uses UDP port ${WIREGUARD_PORT} of this host`;
+    }
   }
 
   /** Sets the swarm's hosts and keys. Any other peer is removed immediately. */
@@ -163,6 +174,11 @@ export class WireguardTunnels {
       };
     };
   }
+}
+
+function kernelObstacle(): string | undefined {
+  const why = missingFeature("wireguard");
+  return why === undefined ? undefined : `this host's kernel has no WireGuard (module wireguard, and IPv6): ${why}`;
 }
 
 function newKey(): WireguardKey {

@@ -3,6 +3,7 @@
  * (`monitor.ts`) and the on-demand survey (`survey.ts`) to this host's networks, sockets and gossip.
  */
 import { plainIp } from "../../base/net/address.ts";
+import type { PortProbeRequest } from "../../base/net/port-probe.ts";
 import { GOSSIP_PORT, probePort } from "../../base/net/tcp-probe.ts";
 import type { Gossip } from "../../gossip/types.ts";
 import { type EchoSocket, echoSocket } from "../../kernel/sockets/icmp-probe.ts";
@@ -15,6 +16,7 @@ import { DirectionCheck } from "./direction.ts";
 import { dataPathOf, PathMonitor } from "./monitor.ts";
 import { countLoss } from "./packet-loss.ts";
 import type { OverlayEnd, PeerProbes } from "./peer-probes.ts";
+import type { PortProbes } from "./port-probes.ts";
 import { isLossy, type PacketLoss, type TcpExchange } from "../trace/protocol.ts";
 import { type LocalEnd, onePer, pathKey, type PathTarget, targetsOn } from "./targets.ts";
 
@@ -29,6 +31,7 @@ export class DataPaths implements DataPathView {
   #gossip: Gossip | undefined;
   /** The probes that need a peer's help. Their module is loaded on first use. */
   #probes: Promise<PeerProbes> | undefined;
+  #portProbes: Promise<PortProbes> | undefined;
   #cached: { readonly ends: string; readonly targets: readonly PathTarget[] } | undefined;
 
   constructor(core: Core, cluster: GossipCluster) {
@@ -119,6 +122,11 @@ export class DataPaths implements DataPathView {
     return target && (await (await this.#peerProbes()).exchange(target));
   }
 
+  async probePorts(request: PortProbeRequest): Promise<string[]> {
+    this.#portProbes ??= import("./port-probes.ts").then(({ PortProbes }) => new PortProbes(this.#core));
+    return (await this.#portProbes).exchange(request);
+  }
+
   async #countLoss({ local, endpoints: [peer], cooperates }: PathTarget): Promise<PacketLoss | undefined> {
     using socket = peer && this.#open(local.networkId, peer.address);
     const loss = socket && (await countLoss(socket, this.#core.clock));
@@ -192,5 +200,6 @@ export class DataPaths implements DataPathView {
     this.#monitor.close();
     this.#direction.close();
     void this.#probes?.then((probes) => probes.close());
+    void this.#portProbes?.then((probes) => probes.close());
   }
 }

@@ -15,6 +15,7 @@
  * tracking would only add cost.
  */
 import { isIP } from "node:net";
+import { portProbeMark } from "../../base/net/port-probe.ts";
 import type { ClusterNetworking } from "../types.ts";
 import { encryptedSources } from "./ipsec.ts";
 import {
@@ -81,6 +82,8 @@ export function tunnelTable(
     `udp dport != ${cluster.dataPathPort} accept`,
     `${elsewhere} counter name elsewhere drop`,
     here,
+    // A port probe tests the firewalls, also for a host that gossip does not know. No tunnel accepts its header.
+    `@th,64,32 0x${portProbeMark.toString("hex", 0, 4)} accept`,
     "counter name strangers",
     "update @strangers4 { ip saddr counter }",
     "update @strangers6 { ip6 saddr counter }",

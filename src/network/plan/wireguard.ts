@@ -12,7 +12,7 @@ import { fromBytes } from "../../base/net/ip-bytes.ts";
 import type { WireguardPeer } from "../../kernel/types.ts";
 import type { WireguardHost } from "../types.ts";
 
-export { WIREGUARD_PORT } from "../types.ts";
+export { WIREGUARD_PORT } from "../../base/net/port-probe.ts";
 
 /** The namespace's key, and the name of its pin. */
 export const WIREGUARD_KEY = "wireguard";

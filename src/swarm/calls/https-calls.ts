@@ -27,11 +27,6 @@ export const httpsCalls = {
     { method: "GET", path: "/skein/v1/https/node/ports", fieldsIn: "query" },
     { request: noFields, response: z.array(z.object({ port: z.number(), holder: text })) },
   ),
-  /** Probes the data paths to the other nodes. */
-  paths: nodeCall(
-    { method: "GET", path: "/skein/v1/https/node/paths", fieldsIn: "query" },
-    { request: noFields, response: z.array(z.object({ host: text, encryption: text, state: text })) },
-  ),
   /** Returns the listening TCP sockets of a task that has a domain, or null if the task is not in service. */
   sockets: nodeCall(
     { method: "GET", path: "/skein/v1/https/node/sockets", fieldsIn: "query" },

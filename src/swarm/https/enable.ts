@@ -163,7 +163,7 @@ export async function enableHttps(manager: HttpsManager, given: GivenOptions, di
   let network = control.named("network", HTTPS_PROXY);
   let reason = "it was created that way";
   if (!network) {
-    const choice = await chooseEncryption(manager, image);
+    const choice = await chooseEncryption(manager);
     reason = choice.reason;
     network = await control.createNetwork(proxyNetworkSpec(choice.encryption));
   }

@@ -25,11 +25,11 @@ const startScript = `trap 'exit 0' USR1 TERM
 until [ -e ${PROXY_DIRECTORY}/current/haproxy.cfg ]; do sleep 0.2; done
 exec haproxy -W -db -f ${PROXY_DIRECTORY}/current/haproxy.cfg`;
 
-export function proxyNetworkSpec(encryption: RequiredEncryption | undefined, name = HTTPS_PROXY): NetworkSpec {
+export function proxyNetworkSpec(encryption: RequiredEncryption | undefined): NetworkSpec {
   const options = encryption ? { encrypted: encryption === "esp" ? "" : encryption } : undefined;
-  const labels = { [POLICY_DEFAULT_LABEL]: "deny", ...(name === HTTPS_PROXY && { [PROXY_NETWORK_LABEL]: "true" }) };
+  const labels = { [POLICY_DEFAULT_LABEL]: "deny", [PROXY_NETWORK_LABEL]: "true" };
   return create(NetworkSpecSchema, {
-    annotations: { name, labels },
+    annotations: { name: HTTPS_PROXY, labels },
     driverConfig: { name: "overlay", options },
     internal: true,
   });
@@ -47,17 +47,6 @@ const confined = (image: string, script: string) => ({
   sysctls: { "net.ipv4.ip_forward": "0" },
   stopSignal: "SIGUSR1",
 });
-
-/** A service whose idle tasks bring a network to every node. */
-export const idleServiceSpec = (name: string, image: string, networkId: string): ServiceSpec =>
-  create(ServiceSpecSchema, {
-    annotations: { name },
-    mode: { case: "global", value: {} },
-    task: {
-      runtime: { case: "container", value: confined(image, "trap 'exit 0' USR1; while :; do sleep 1; done") },
-      networks: [{ target: networkId }],
-    },
-  });
 
 export function proxyServiceSpec(image: string, constraints: readonly string[], networkId: string): ServiceSpec {
   const container = {

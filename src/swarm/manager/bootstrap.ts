@@ -3,8 +3,19 @@
 import { createHash, randomBytes } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import { DurationSchema } from "@bufbuild/protobuf/wkt";
-import { ClusterSchema, type Network, NetworkSchema, NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { type ClusterSpec, NodeSpec_Availability, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
+import {
+  type Cluster,
+  ClusterSchema,
+  type Network,
+  NetworkSchema,
+  NodeSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type ClusterSpec,
+  NetworkSpecSchema,
+  NodeSpec_Availability,
+  NodeSpec_Membership,
+} from "#proto/docker/swarmkit/specs_pb.js";
 import {
   AnnotationsSchema,
   CAConfigSchema,
@@ -28,6 +39,7 @@ import { createToken } from "../ca/token.ts";
 import type { ObjectStore } from "../store/store.ts";
 import { unlockKeysFor } from "./keys/autolock.ts";
 import { firstKeys } from "./keys/network-keys.ts";
+import { defaultEncryptionOf, withDefaultEncryption } from "./overlay/default-encryption.ts";
 import type { BootstrapKeys, BootstrapOptions } from "./types.ts";
 import { SCHEMA_VERSION } from "../specs/schema-version.ts";
 
@@ -91,16 +103,14 @@ function predefined(name: string, driver: string): Network {
   });
 }
 
-function ingress(): Network {
-  return create(NetworkSchema, {
-    id: swarmId(),
-    spec: {
-      annotations: { name: "ingress" },
-      driverConfig: { name: "overlay" },
-      ingress: true,
-      ipam: { driver: { name: "default" } },
-    },
+function ingress(cluster: Cluster): Network {
+  const spec = create(NetworkSpecSchema, {
+    annotations: { name: "ingress" },
+    driverConfig: { name: "overlay" },
+    ingress: true,
+    ipam: { driver: { name: "default" } },
   });
+  return create(NetworkSchema, { id: swarmId(), spec: withDefaultEncryption(spec, defaultEncryptionOf(cluster)) });
 }
 
 /** Writes the initial objects: the cluster with its tokens and keys, this node, ingress and the predefined networks. */
@@ -130,6 +140,7 @@ export async function createFirstObjects(
     unlockKeys: keys.unlockKeys,
     defaultAddressPool: options.defaultAddressPool,
     subnetSize: options.subnetSize,
+    wireguardByDefault: options.wireguardByDefault ?? false,
     VXLANUDPPort: options.dataPathPort,
   });
   const self = create(NodeSchema, {
@@ -160,7 +171,7 @@ export async function createFirstObjects(
     if (tx.get("cluster", clusterId)) return;
     tx.create("cluster", cluster);
     tx.create("node", self);
-    tx.create("network", ingress());
+    tx.create("network", ingress(cluster));
     tx.create("network", predefined("bridge", "bridge"));
     tx.create("network", predefined("host", "host"));
   });

@@ -15,13 +15,14 @@ import { testDomain } from "../https/outside.ts";
 import { moveNodesOf } from "../volumes/move-nodes.ts";
 import type { DataKeys } from "../store/data-keys.ts";
 import type { ObjectStore } from "../store/store.ts";
-import type { ControlApi } from "../types.ts";
+import type { ControlApi, Executor } from "../types.ts";
 import { CaServer } from "./ca/ca-server.ts";
 import { ExternalCas } from "./ca/external-cas.ts";
 import { RootRotator } from "./ca/root-rotation.ts";
 import { Signing } from "./ca/signing.ts";
 import { createControl } from "./control/control.ts";
 import { startControlLoops } from "./control-loops.ts";
+import { ipOf } from "./dispatcher/claims.ts";
 import { Dispatcher } from "./dispatcher/dispatcher.ts";
 import { KeyManager } from "./keys/network-keys.ts";
 import type { DataKeyRotation } from "./leadership/data-key-rotation.ts";
@@ -39,6 +40,7 @@ import { lostBy } from "./tasks.ts";
 import { updateCheck } from "./data/moves/preflight.ts";
 import { VolumeMover } from "./data/moves/mover.ts";
 import type { routedServices, ServiceHandlers } from "./server/callers.ts";
+import { answerJoinProbe } from "./server/join-probe.ts";
 import { startJournal } from "./journal/journal.ts";
 
 export type LeaderHandlers = ServiceHandlers<typeof routedServices>;
@@ -59,6 +61,7 @@ export interface LeaderServicesOptions {
   /** Called before each user write. Returns false unless a quorum confirms that this manager is the leader. */
   readonly confirmLead: () => Promise<boolean>;
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
+  readonly probePorts?: Executor["probePorts"] | undefined;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -146,6 +149,10 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
       hosts: tunnels.handlers(),
       nodes: {
         readmit: (request, context) => ca.readmit(request, context),
+        probeJoin: (request, context) => {
+          ca.requireToken(request.token, context);
+          return answerJoinProbe(request, ipOf(context.peer), options.probePorts);
+        },
         reportDuplicate: (_request, context) => {
           dispatcher.duplicate(authority.require(context, anyNode).cn, context.peer);
           return {};

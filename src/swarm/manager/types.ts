@@ -19,7 +19,7 @@ import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import { unreadKeyMarker } from "../ca/files.ts";
 import { BACKUP_DIR } from "./backup/protocol.ts";
-import type { ControlApi } from "../types.ts";
+import type { ControlApi, Executor } from "../types.ts";
 import { finishStepDown, type Successor, supersededData } from "./split-brain/superseded.ts";
 
 /** The keys of a new swarm that belong in its store. Until they are there, they exist only in memory. */
@@ -39,6 +39,7 @@ export interface BootstrapOptions {
   readonly subnetSize: number;
   /** UDP port of VXLAN; 0 = 4789. */
   readonly dataPathPort: number;
+  readonly wireguardByDefault?: boolean;
   readonly forceNewCluster: boolean;
   /** Availability of the first node. */
   readonly availability?: NodeSpec_Availability;
@@ -59,6 +60,8 @@ export interface ManagerOptions {
   readonly signal?: AbortSignal;
   /** Whether gossip suspects a host; undefined if gossip does not know it. */
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
+  /** Takes part in the probe of a joining host. */
+  readonly probePorts?: Executor["probePorts"] | undefined;
   /** The addresses of the hosts that gossip knows. */
   readonly gossipHosts?: (() => string[]) | undefined;
   /** Serves a member's connection for image transfers. */

@@ -70,6 +70,8 @@ export interface CertificateRequest extends Common {
   /** The join token. It is empty for a renewal. */
   readonly token: string;
   readonly availability?: NodeSpec_Availability;
+  /** Called if the swarm admits only hosts on which WireGuard works. Throws if it does not. */
+  probeWireguard?(channel: Channel): Promise<void>;
   /** The address of any manager. */
   managerAddr(): string;
   /** Opens a connection to a manager. This module closes it. */
@@ -90,8 +92,22 @@ export async function requestCertificate(request: CertificateRequest): Promise<I
     try {
       if (request.submit) return await request.submit(channel, csr, { timeoutMs: CALL_MS, signal });
       const { token, availability } = request;
-      const issue = { csr, token, ...(availability === undefined ? {} : { availability }) };
-      return (await channel.client(NodeCA).issueNodeCertificate(issue, { timeoutMs: CALL_MS, signal })).nodeId;
+      const canProbeWireguard = request.probeWireguard !== undefined;
+      const issue = (hasProbedWireguard: boolean) =>
+        channel.client(NodeCA).issueNodeCertificate(
+          {
+            csr,
+            token,
+            canProbeWireguard,
+            hasProbedWireguard,
+            ...(availability === undefined ? {} : { availability }),
+          },
+          { timeoutMs: CALL_MS, signal },
+        );
+      const response = await issue(false);
+      if (!response.needsWireguardProbe) return response.nodeId;
+      await request.probeWireguard?.(channel);
+      return (await issue(true)).nodeId;
     } finally {
       channel.close();
     }

@@ -8,12 +8,14 @@ import { retryOnError } from "../../base/time/repeat.ts";
 import { anonymousConnection } from "../ca/transport.ts";
 import { downloadRoot, requestCertificate } from "./certificate-client.ts";
 import { NodeIdentity } from "./identity.ts";
+import { type JoinProbeOptions, probeJoin } from "./join-probe.ts";
 import { type StoredNode, writeState } from "./state-file.ts";
 
 /** The backoff between attempts to join. */
 const joinBackoff = { firstMs: 200, maxMs: 30_000 };
 
 export interface EnrolOptions {
+  readonly executor: JoinProbeOptions["executor"];
   readonly clock: Clock;
   readonly log: Logger;
   readonly random: () => number;
@@ -49,7 +51,7 @@ export async function enrol(
 async function once(
   stateDir: string,
   state: StoredNode,
-  { clock, log, random, signal }: EnrolOptions,
+  { clock, executor, log, random, signal }: EnrolOptions,
 ): Promise<{ identity: NodeIdentity; state: StoredNode }> {
   const { join } = state;
   if (!join) throw new Error("no join is in progress");
@@ -64,6 +66,7 @@ async function once(
     rootPem,
     token,
     availability: join.availability,
+    probeWireguard: (channel) => probeJoin(channel, state, { executor, clock, signal }),
     managerAddr: pick,
     connect: (addr) => anonymousConnection(addr, rootPem),
     clock,

@@ -3,6 +3,7 @@
  * (moby: daemon/cluster/errors.go, swarm.go)
  */
 import { conflict, SkeinError, unavailable } from "../../base/errors.ts";
+import { ENCRYPTION_SETTING } from "../../base/net/default-encryption.ts";
 
 export const LEAVING_DELETES =
   "Leaving deletes this host's swarm identity and task containers and, on a manager, its copy of the swarm's services, secrets and configs, which may be the only one.";
@@ -113,3 +114,9 @@ export function leavingManager(managers: { reachable: number; unreachable: numbe
     "The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use `--force` to suppress this message.";
   return unavailable(managers ? text : `${text} ${LEAVING_DELETES}`);
 }
+
+export const cannotEncrypt = (obstacle: string) =>
+  new SkeinError(
+    "invalid",
+    `the new swarm would encrypt its networks with WireGuard, but ${obstacle}. To create it without encryption, set "${ENCRYPTION_SETTING}": "none" in /etc/skein/skeind.json and restart skeind`,
+  );

@@ -115,6 +115,8 @@ class HostNode implements SwarmNode {
       const forced = request.forceNewCluster && (old ? old.manager !== undefined : this.#canForceStopped());
       if (this.#hasMembership() && !forced) throw this.#alreadyInSwarm();
       checkNewCluster(request.spec);
+      const obstacle = !forced && request.wireguardByDefault && this.#options.executor.wireguardObstacle?.();
+      if (obstacle) throw messages.cannotEncrypt(obstacle);
       const selfSigned = forced ? membership.state?.selfSigned : undefined;
       const state = { ...stateOfInit(request), ...(selfSigned && { selfSigned }) };
       if (forced) await membership.stop();
@@ -398,6 +400,7 @@ class HostNode implements SwarmNode {
     const join = async () => {
       const began = clock.steady();
       const enrolled = await enrol(stateDir, state, {
+        executor: this.#options.executor,
         clock,
         log,
         random,

@@ -65,6 +65,7 @@ export function startOwnManager(
     ...(init ? { bootstrap: { ...init, clusterSpec: init.spec } } : {}),
     ...(signal ? { signal } : {}),
     isSilent: (host) => executor.isSilent?.(host),
+    probePorts: executor.probePorts?.bind(executor),
     gossipHosts: executor.gossipHosts?.bind(executor),
     acceptImages: executor.acceptImages?.bind(executor),
     acceptVolumes: executor.acceptVolumes?.bind(executor),

@@ -82,6 +82,12 @@ export const featureTable = {
   "service-pin": {
     help: "as a manager, honours `skein service pin`",
   },
+  "port-probe": {
+    help: "sends and receives the probes that find blocked ports",
+  },
+  "default-encryption": {
+    help: "as a manager, gives new networks the swarm's default encryption, and has joining hosts probe it",
+  },
   https: {
     help: "runs the HTTPS proxy and the services behind it; as a manager, gets and delivers certificates",
     taskObstacle: ({ networks }) =>

@@ -189,6 +189,7 @@ export class FakeSwarm {
       cluster.meta.version.index++;
       return cluster;
     },
+    setWireguardByDefault: () => Promise.reject(new Error("not implemented")),
     unlockKey: async () => "SWMKEY-1-abc",
     catchUp: () => Promise.resolve(),
     catchUpWithLeader: async () => {},

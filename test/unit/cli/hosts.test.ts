@@ -13,6 +13,7 @@ import {
   hostObstacle,
   nameProblems,
 } from "../../../src/cli/hosts/checks.ts";
+import { chooseDefaultEncryption, wireguardProblems } from "../../../src/cli/hosts/encryption.ts";
 import { parseSurvey, type SurveyedHost } from "../../../src/cli/hosts/facts.ts";
 import { settledReport } from "../../../src/cli/hosts/final-check.ts";
 import { readLogins, rememberLogin } from "../../../src/cli/hosts/logins.ts";
@@ -131,13 +132,50 @@ test("the plan warns of root access and old runtimes, and of public addresses if
     setupPlanText({
       swarm: undefined,
       pool: "10.0.0.0/8",
+      ...(address.startsWith("203")
+        ? { encryption: "wireguard" }
+        : { encryption: "none", wireguardProblems: ["no module"] }),
       hosts: planHosts([hostOf("a")], undefined, { advertiseAddr: [`a=${address}`] }),
     });
   assert.match(
     textAt("203.0.113.1"),
-    /root access.*upstream support.*encrypted=wireguard.*for host in 203\.0\.113\.1;/s,
+    /root access.*upstream support.*encrypted with WireGuard.*for host in 203\.0\.113\.1;/s,
   );
-  assert.doesNotMatch(textAt("192.168.0.1"), /encrypted|ufw/);
+  assert.doesNotMatch(textAt("192.168.0.1"), /ufw/);
+  assert.match(textAt("192.168.0.1"), /is unencrypted by default, because no module\./);
+});
+
+test("WireGuard is the default where it works, and only private addresses do without it unasked", () => {
+  const outcome = (
+    given: "wireguard" | "none" | undefined,
+    hasPublicAddress: boolean,
+    lines: string,
+    isNewSwarm = true,
+  ) => {
+    const problems = wireguardProblems(hostOf("a", lines));
+    const { encryption, reasons, refusals } = chooseDefaultEncryption({
+      given,
+      isNewSwarm,
+      hasPublicAddress,
+      problems,
+    });
+    return refusals.length > 0 ? refusals.join("; ") : [encryption, ...reasons].join(": ");
+  };
+  assert.equal(outcome(undefined, false, "wireguard"), "wireguard");
+  assert.equal(outcome("none", true, "wireguard"), "none");
+  assert.equal(outcome("none", true, ""), "none");
+  assert.match(outcome(undefined, false, ""), /^none: the kernel of a lacks WireGuard/);
+  assert.match(
+    outcome(undefined, false, "wireguard\nsocket udp UNCONN 0 0 *:51872 *:*"),
+    /^none: another program uses/,
+  );
+  assert.match(outcome(undefined, true, ""), /^the kernel of a lacks .*--encryption none$/);
+  assert.match(outcome("wireguard", false, ""), /^the kernel of a lacks .*every host needs it$/);
+  assert.match(outcome("wireguard", false, "", false), /^the kernel of a lacks .*every node needs it$/);
+  assert.deepEqual(
+    ["encryption none", "encryption "].map((line) => hostOf("a", line).defaultEncryption),
+    ["none", undefined],
+  );
 });
 
 test("the addresses come from the best network that was seen to work", () => {

@@ -2,13 +2,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { NodeSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NetworkSchema, NodeSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   Mount_Type,
   NodeStatus_State,
   RaftMemberStatus_Reachability,
   TaskState,
 } from "#proto/docker/swarmkit/types_pb.js";
+import { probeChannels } from "../../../src/base/net/port-probe.ts";
 import { doctorText, exitStatusOf } from "../../../src/cli/doctor/text.ts";
 import type { DoctorFacts, NodeFacts, SwarmFacts } from "../../../src/diagnostics/doctor/facts.ts";
 import { reportOf } from "../../../src/diagnostics/doctor/report.ts";
@@ -336,14 +337,53 @@ test("a missing route is blamed on the host that lacks it, and is not called a c
   );
 });
 
-test("plaintext to a public address is a note, and leaves the exit status alone", () => {
-  const outcome = (host: string, encryption: string) => {
-    const result = report({ a: { dataPaths: { total: 1, paths: [{ ...pathTo("b"), host, encryption }] } } });
-    return [result.notes.some((note) => note.includes("encrypted=wireguard")), exitStatusOf(result)];
+const overlay = (name: string, options: Record<string, string> = {}) =>
+  create(NetworkSchema, { id: name, spec: { annotations: { name }, driverConfig: { name: "overlay", options } } });
+
+test("plaintext to a public address is a warning that names the networks, unless they have opted out", () => {
+  const optedOut = overlay("video", { "skein.encrypted": "false" });
+  const outcome = (
+    host: string,
+    encryption: string,
+    networks = [overlay("ingress"), overlay("safe", { encrypted: "" }), optedOut],
+  ) => {
+    const paths = [{ ...pathTo("b"), host, encryption }];
+    const result = report({
+      a: { dataPaths: { total: 1, paths } },
+      swarm: { networks, nodes: names.map((id) => node(id, { description: { hostname: id } })) },
+    });
+    return [result.findings.map(({ why }) => why).join(), result.notes.join().includes("video"), exitStatusOf(result)];
   };
-  assert.deepEqual(outcome("203.0.113.5", "none"), [true, 0]);
-  assert.deepEqual(outcome("203.0.113.5", "wireguard"), [false, 0]);
-  assert.deepEqual(outcome("100.64.0.5", "none"), [false, 0]);
+  assert.deepEqual(outcome("203.0.113.5", "none"), ["these networks are not encrypted: ingress", true, 2]);
+  assert.deepEqual(outcome("203.0.113.5", "none", [optedOut]), ["", true, 0]);
+  assert.deepEqual(outcome("203.0.113.5", "wireguard"), ["", false, 0]);
+  assert.deepEqual(outcome("100.64.0.5", "none"), ["", false, 0]);
+});
+
+test("a node that gossip does not reach has all of its blocked ports named, and its paths are not called good", () => {
+  const subject = (id: string) => ({ kind: "node", about: id, name: id }) as const;
+  const nodes = names.map((id) => node(id, { attachments: [{ network: overlay("ingress") }] }));
+  const only = (...peers: string[]) => ({ dataPaths: { total: peers.length, paths: peers.map(pathTo) } });
+  const isolated = { a: only("b"), b: only("a"), c: only(), swarm: { nodes } };
+  const dataPath = (change: Change) => report(change).checks.find(({ check }) => check === "data-path");
+  assert.equal(dataPath({ swarm: { nodes } })?.status, "ok");
+  assert.equal(dataPath(isolated)?.status, "warn");
+  assert.match(report(isolated).notes.join(), /No verdict on the data path between a and c, b and c\./);
+  assert.equal(
+    dataPath({ b: { dataPaths: { total: 1, paths: [{ ...pathTo("a"), state: "unknown" }] } } })?.status,
+    "warn",
+  );
+  const blockedPorts = probeChannels.flatMap((channel) =>
+    ["a", "b"].map((id) => ({ from: subject(id), to: subject("c"), source: `ip-${id}`, address: "ip-c", channel })),
+  );
+  assert.deepEqual(
+    report({ ...isolated, rest: { blockedPorts } })
+      .findings.map(({ what }) => what)
+      .sort(),
+    ["ESP (IP protocol 50)", "TCP port 7946", "UDP port 4789", "UDP port 51872", "UDP port 7946"].map(
+      (port) => `${port} is not reachable from a, b to c`,
+    ),
+  );
 });
 
 test("the warnings about a task's pinned data are a finding until the task ends", () => {

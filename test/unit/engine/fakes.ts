@@ -251,6 +251,8 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     checkNetwork: async (spec: NetworkSpec) => spec,
     checkPort: () => {},
     wireguard: () => undefined,
+    wireguardObstacle: () => "this host's kernel has no WireGuard",
+    probePorts: () => Promise.reject(new Error("not implemented")),
     setWireguardHosts: async () => {},
     create: async (spec: NetworkSpec) => {
       networks.set(spec.id, spec);

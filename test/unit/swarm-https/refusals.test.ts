@@ -110,9 +110,23 @@ test("the network gets the first encryption that passes between all nodes", asyn
     world.outside.dropped = new Set(dropped);
     const { encryption, reason } = await world.enable();
     assert.equal(encryption, wanted);
-    assert.match(reason, wanted === "none" ? /^WireGuard: it does not pass between n1 and n2, n3; ESP/ : /^$/);
+    assert.match(
+      reason,
+      wanted === "none" ? /^WireGuard: UDP port 51872 of n1 is not reachable from n2, n3, and .*; ESP/ : /^$/,
+    );
     assert.deepEqual([world.control.services().length, world.control.networks().length], [1, 2]);
   }
+});
+
+test("with WireGuard as the default, the network has it without a probe, and so do the networks of users", async (t) => {
+  const world = await httpsWorld(t);
+  await assert.rejects(world.control.setWireguardByDefault(true), /the kernel lacks WireGuard on n1, n2, n3/);
+  for (const id of nodeIds) await world.describe(id, world.features, ["wireguard"]);
+  await world.control.setWireguardByDefault(true);
+  world.outside.dropped = new Set(["wireguard"]);
+  assert.equal((await world.enable()).encryption, "wireguard");
+  const { spec } = await world.control.createNetwork(create(NetworkSpecSchema, { annotations: { name: "new" } }));
+  assert.equal(spec?.driverConfig?.options.encrypted, "wireguard");
 });
 
 test("a service that the proxy could not serve is refused, with the remedy", async (t) => {

@@ -8,6 +8,7 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { sleep } from "../../../src/base/time/clock.ts";
 import { httpsCalls } from "../../../src/swarm/calls/https-calls.ts";
 import { nodeCaller } from "../../../src/swarm/calls/node-call.ts";
+import { portProbeCall } from "../../../src/swarm/calls/probe-calls.ts";
 import { parseCertificate } from "../../../src/swarm/https/certificate.ts";
 import type { CertificateAuthority, HttpsManager } from "../../../src/swarm/https/context.ts";
 import { enableHttps } from "../../../src/swarm/https/enable.ts";
@@ -18,6 +19,7 @@ import type { GivenOptions } from "../../../src/swarm/https/options.ts";
 import { httpsStatus } from "../../../src/swarm/https/status.ts";
 import { knownFeatures } from "../../../src/swarm/specs/feature-table.ts";
 import { selfSigned } from "../../support/https/own-certificate.ts";
+import { probedNetwork } from "../../support/probed-network.ts";
 import { swarmOf } from "../swarm/support/changes.ts";
 import { service } from "../swarm/support/world.ts";
 
@@ -80,6 +82,7 @@ export async function httpsWorld(t: TestContext) {
       return issuable[Math.floor((clock.now() - START_MS) / (20 * DAY_MS))]?.pem ?? assert.fail("out of certificates");
     },
   };
+  const probePorts = probedNetwork((_from, _to, channel) => outside.dropped.has(channel));
   const caller: HttpsManager["caller"] = (nodeId, signal) =>
     nodeCaller(async ({ path, body, timeoutMs }) => {
       outside.calls++;
@@ -88,12 +91,7 @@ export async function httpsWorld(t: TestContext) {
         throw new Error("request timed out");
       }
       if (path === httpsCalls.portHolders.path) return [outside.holders.get(nodeId) ?? []].flat();
-      if (path === httpsCalls.paths.path) {
-        const option = control.named("network", "skein-https-probe")?.spec?.driverConfig?.options.encrypted;
-        const encryption = option || "esp";
-        const state = outside.dropped.has(encryption) ? "blocked" : "ok";
-        return nodeIds.filter((id) => id !== nodeId).map((host) => ({ host, encryption, state }));
-      }
+      if (path === portProbeCall.path) return probePorts(portProbeCall.request.parse(body));
       const { taskId, configuration } = httpsCalls.configure.request.parse(body);
       if (configuration) {
         outside.served.set(taskId, configuration);

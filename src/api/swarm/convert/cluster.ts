@@ -76,6 +76,8 @@ export const initRequest = struct({
   Availability: str,
   DefaultAddrPool: list(str),
   SubnetSize: int,
+  /** A Skein extension, which overrides the daemon's setting. */
+  DefaultEncryption: str,
 });
 
 export const joinRequest = struct({

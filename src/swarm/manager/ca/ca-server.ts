@@ -20,6 +20,7 @@ import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import { swarmId } from "../../../base/id.ts";
 import type { Logger } from "../../../base/log.ts";
+import { WIREGUARD_PORT } from "../../../base/net/port-probe.ts";
 import { checkCsr, identityOf, MANAGER_OU, WORKER_OU } from "../../ca/certificates.ts";
 import { provesPossession } from "../../ca/possession.ts";
 import { isSameSecret } from "../../../base/constant-time.ts";
@@ -37,6 +38,8 @@ function isFinal(state: IssuanceStatus | undefined): boolean {
 
 /** A request with an RSA key of 8,192 bits has 3 KiB. */
 const MAX_CSR_BYTES = 16 << 10;
+
+const NEEDS_WIREGUARD = `this swarm encrypts its networks with WireGuard (UDP port ${WIREGUARD_PORT}), so Docker Engine and Skein 0.6 or older cannot join it. Install the managers' version of Skein on this host, or run "skein swarm encryption none" on a manager and create ingress again`;
 
 async function requireCsr(csr: Uint8Array): Promise<void> {
   if (csr.length > MAX_CSR_BYTES)
@@ -92,7 +95,7 @@ export class CaServer {
   /** Handlers of the `NodeCA` service. */
   node(): Handlers<typeof NodeCA> {
     return {
-      issueNodeCertificate: async ({ csr, token, availability }, context) => {
+      issueNodeCertificate: async ({ csr, token, availability, canProbeWireguard, hasProbedWireguard }, context) => {
         if (csr.length === 0) throw new GrpcError(status.INVALID_ARGUMENT, "InvalidArgument");
         const member = this.#member(context);
         const role = member === undefined ? this.#roleOf(token) : undefined;
@@ -102,6 +105,10 @@ export class CaServer {
         // Parse the CSR only after authentication.
         await requireCsr(csr);
         if (member !== undefined) return this.#renew(csr, member);
+        if (this.#cluster()?.wireguardByDefault && !hasProbedWireguard) {
+          if (canProbeWireguard) return { needsWireguardProbe: true };
+          throw new GrpcError(status.INVALID_ARGUMENT, NEEDS_WIREGUARD);
+        }
         return this.#enroll(csr, role ?? NodeRole.WORKER, availability);
       },
       nodeCertificateStatus: async ({ nodeId }, context) => {
@@ -139,6 +146,11 @@ export class CaServer {
     }
     this.#log.info("readmitting a node", { node: node.id, peer: context.peer });
     return { nodeId: (await this.#renew(csr, node.id)).nodeId };
+  }
+
+  /** Throws unless this is a current join token. */
+  requireToken(token: string, context: CallContext): void {
+    if (this.#roleOf(token) === undefined) throw this.#badToken(context);
   }
 
   #badToken({ peer }: CallContext): GrpcError {

@@ -50,6 +50,11 @@ import type { LogBroker } from "../logs/log-broker.ts";
 import { nextRollout, rolloutAfterDeploy } from "../orchestrator/rollouts/record.ts";
 import { rollbackTargetAfter, rolledBack } from "../orchestrator/rollouts/rollback-target.ts";
 import { endTask } from "../orchestrator/slots/stops.ts";
+import {
+  defaultEncryptionOf,
+  wireguardDefaultObstacles,
+  withDefaultEncryption,
+} from "../overlay/default-encryption.ts";
 import { previewNode, previewService } from "../preview.ts";
 import { possibleReplacements } from "../orchestrator/fetching/fetch-rules.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
@@ -135,6 +140,13 @@ export function createControl(options: ControlOptions): ControlApi {
       }
       return current("cluster", clusterId);
     },
+    setWireguardByDefault: (wireguardByDefault) =>
+      store.update((tx) => {
+        const obstacles = wireguardByDefault ? wireguardDefaultObstacles(tx.all("node")) : [];
+        if (obstacles.length > 0) throw rpcError("FailedPrecondition", obstacles.join("; "));
+        const cluster = tx.get("cluster", clusterId);
+        if (cluster) tx.update("cluster", { ...cluster, wireguardByDefault });
+      }),
 
     nodes: () => store.view.all("node"),
     node: (id) => store.view.get("node", id),
@@ -361,13 +373,14 @@ function rolled(service: Service, tx: Reader, options: ControlOptions): Service 
   };
 }
 
-async function createNetwork({ store, allocated }: ControlOptions, spec: NetworkSpec) {
+async function createNetwork({ store, clusterId, allocated }: ControlOptions, given: NetworkSpec) {
   const id = swarmId();
   const work = store.update((tx) => {
+    const spec = withDefaultEncryption(given, defaultEncryptionOf(tx.get("cluster", clusterId)));
     checkNetwork(spec, tx, allocated());
     tx.create("network", create(NetworkSchema, { id, spec }));
   });
-  await creating("network", spec.annotations?.name ?? "", work);
+  await creating("network", given.annotations?.name ?? "", work);
   const network = store.view.get("network", id);
   if (!network) throw notFound(`network ${id} not found`);
   return network;

@@ -18,6 +18,7 @@ import { resultUnavailable } from "./errors.ts";
 type Writes = Pick<
   ControlApi,
   | "updateCluster"
+  | "setWireguardByDefault"
   | "updateNode"
   | "removeNode"
   | "createService"
@@ -63,6 +64,7 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
     const [worker = false, manager = false, unlockKey = false] = request.flags;
     return control.updateCluster(request.version, specOf(request, "cluster"), { worker, manager, unlockKey });
   },
+  setWireguardByDefault: (control, { flags }) => control.setWireguardByDefault(flags[0] ?? false),
   updateNode: (control, request) => control.updateNode(request.id, request.version, specOf(request, "node")),
   removeNode: (control, { flags, id }) => control.removeNode(id, flags[0] ?? false),
   createService: (control, request) => control.createService(specOf(request, "service")),
@@ -148,6 +150,9 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
       const flags = [worker, manager, unlockKey];
       await request("updateCluster", { version, flags, spec: { case: "cluster", value } });
       return read.cluster();
+    },
+    setWireguardByDefault: async (isOn) => {
+      await request("setWireguardByDefault", { flags: [isOn] });
     },
     updateNode: (id, version, value) =>
       object("node", request("updateNode", { id, version, spec: { case: "node", value } }), read.node),
