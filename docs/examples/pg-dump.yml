@@ -26,6 +26,8 @@ x-job: &job
     PGUSER: postgres
     PGDATABASE: shop
   secrets: [db_password, restic_password, s3_credentials]
+  # This covers the image's VOLUME, for which `skein deploy` would pin the job to one node.
+  volumes: [{ type: tmpfs, target: /var/lib/postgresql/data }]
 
 x-manual: &manual
   mode: replicated-job
@@ -79,8 +81,6 @@ services:
         restic backup --retry-lock 1h --host $$SERIES --tag $$tag --stdin-filename all.sql --stdin-from-command -- pg_dumpall
         restic forget --retry-lock 1h --host $$SERIES --group-by host,tags --prune \
           --keep-within 7d --keep-daily 7 --keep-weekly 4 --keep-monthly 12
-    # This covers the image's VOLUME, for which `skein deploy` would pin the job to one node.
-    volumes: [{ type: tmpfs, target: /var/lib/postgresql/data }]
     deploy:
       mode: replicated-job
       restart_policy: { condition: none }

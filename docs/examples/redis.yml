@@ -16,6 +16,7 @@ x-member: &member
   update_config: { delay: 15s }
 
 # A task's address changes when it is replaced, so the members know each other by their slots' hostnames.
+# The commands end in the image's entrypoint, without which the servers would run as root.
 services:
   redis:
     image: redis:7
@@ -36,7 +37,7 @@ services:
         done
         [ $$master = $$(hostname) ] || role="--replicaof $$master 6379"
         # A master that is cut off from both replicas stops accepting writes.
-        exec redis-server --dir /data --appendonly yes --protected-mode no --min-replicas-to-write 1 \
+        exec docker-entrypoint.sh redis-server --dir /data --appendonly yes --protected-mode no --min-replicas-to-write 1 \
           --repl-diskless-sync-delay 0 --replica-announce-ip $$(hostname) $$role
     volumes: [data:/data]
     deploy: *member
@@ -57,7 +58,7 @@ services:
         sentinel down-after-milliseconds main 5000
         sentinel failover-timeout main 10000
         EOF
-        exec redis-server /data/sentinel.conf --sentinel
+        exec docker-entrypoint.sh redis-server /data/sentinel.conf --sentinel
     volumes: [sentinel:/data]
     deploy: *member
 
