@@ -15,24 +15,24 @@ import { dockerOk } from "../../src/lab/docker.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { runCommand } from "../../src/lab/process.ts";
 import { transferConnection, VOLUMES_ALPN } from "../../src/swarm/ca/transport.ts";
+import { checkCalls } from "../../src/swarm/calls/check-calls.ts";
+import { callerAt } from "../../src/swarm/calls/node-call.ts";
 import type { PinnedSlotView, VolumeMoveView } from "../../src/swarm/volumes/move-views.ts";
 import type { OldCopy } from "../../src/swarm/volumes/transfers.ts";
 import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { isLong, longOnly } from "../support/long-form.ts";
 import { POSTGRES_IMAGE, postgresArchive } from "../support/postgres.ts";
-import { resticArchive } from "../support/restic.ts";
-import { despiteErrors, eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
-import { checkCalls } from "../../src/swarm/calls/check-calls.ts";
+import { standInArchive } from "../support/stand-ins.ts";
 import { startCases } from "../support/start-cases.ts";
-import { callerAt } from "../../src/swarm/calls/node-call.ts";
+import { despiteErrors, eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
 
 const root = new URL("../..", import.meta.url).pathname;
 const workers = ["worker-1", "worker-2"];
 const [DB, VOLUME] = ["shop_db", "shop_data"];
 
 // The first run downloads packages, which must not count against a test's time limit.
-const [postgres, restic] = [await postgresArchive(), await resticArchive()];
+const [postgres, restic] = [await postgresArchive(), await standInArchive("restic")];
 const scratch = mkdtempSync(join(tmpdir(), "skein-moves-"));
 let lab: TestLab;
 /** When each server ran, by container. All hosts have this machine's clock. */
@@ -490,7 +490,7 @@ test("restic backs the database up, a failed restore changes nothing, and anothe
   const backedUp = await acknowledged();
   assert.equal(await tasks("shop_backup", "{{.ID}}"), "", "a deploy runs no job");
   await manager(
-    `run --rm -e RESTIC_PASSWORD=secret -v ${process.env.BACKUP_DIR}:/repository restic/restic restic -r /repository init`,
+    `run --rm -e RESTIC_PASSWORD=secret -v ${process.env.BACKUP_DIR}:/repository restic/restic -r /repository init`,
   );
   assert.match(await succeeds("job run shop_backup"), /snapshot \w+ saved\n$/);
   await served();

@@ -46,7 +46,7 @@ async function seenDuring(action: () => Promise<unknown>): Promise<string[]> {
   return [...seen].sort();
 }
 
-test("the README's eight commands give a site with HTTPS, a backup and alerts", async () => {
+test("the README's eight commands give a site with HTTPS, a backup in an HTTPS bucket, and alerts", async () => {
   await rentServers("one", "two", "three");
   await follow("1.");
   await follow("2.");
@@ -54,6 +54,10 @@ test("the README's eight commands give a site with HTTPS, a backup and alerts", 
   await assertRows();
   await visitor.serial(["one", "two", "three"], DOMAIN);
   assert.match(await follow("4."), /snapshot \w+ saved/);
+  assert.match(await laptop.run("skein --context prod job run shop_repository"), /1 snapshots/);
+  const mounts =
+    "docker service inspect -f '{{json .Spec.TaskTemplate.ContainerSpec.Mounts}}' shop_backup shop_repository";
+  assert.doesNotMatch(await firstServer().run(mounts), /"volume"/, "a volume would tie these jobs to one host");
   const inReadme = blockUnder("Run it on your servers", "sh", readFileSync(join(root, "README.md"), "utf8"));
   assert.deepEqual([typed, typed.length], [commandsIn(inReadme), 8]);
 });

@@ -6,34 +6,28 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { TestLab } from "../support/lab.ts";
-import { POSTGRES_IMAGE, postgresArchive } from "../support/postgres.ts";
 import { manualBlocks, runLines, tryLine } from "../support/printed-commands.ts";
-import { resticArchive } from "../support/restic.ts";
+import { standInArchive } from "../support/stand-ins.ts";
 import { despiteErrors, eventually } from "../support/wait.ts";
 
-const archives = [await postgresArchive(), await resticArchive()];
+const archives = [await standInArchive("postgres"), await standInArchive("restic")];
 const scratch = mkdtempSync(join(tmpdir(), "skein-disaster-"));
 const repository = join(scratch, "repository");
 let lab: TestLab;
 
-/** The test's images have other paths than the official ones, and no entry points. No tick may start a job. */
+/** The lab has no registry, and no tick may start a job. */
 const adapted = (text: string): string =>
   text
     .replaceAll("/mnt/backup", repository)
-    .replace("restic/restic -r", "restic/restic restic -r")
     .replace("stack deploy", "stack deploy --resolve-image never")
     .replace("service update", "service update --no-resolve-image")
-    .replace("psql", "psql -h /tmp")
-    .replace("postgres:17", `${POSTGRES_IMAGE}\n    user: nobody`)
-    .replace("/var/lib/postgresql/data", "/data")
-    .replace("/data/PG_VERSION", "/data/pg/PG_VERSION")
     .replace(/"0 \d \* \* \*"/g, "manual");
 
 const shell = (...lines: string[]) => runLines(lab, lines.map(adapted), scratch);
 const sql = (query: string) =>
   eventually(
     query,
-    despiteErrors(() => shell(`docker exec shop_db.1 psql -U postgres -Atc "${query}"`)),
+    despiteErrors(() => shell(`docker exec shop_db.1 psql -h localhost -U postgres -Atc "${query}"`)),
   );
 const snapshots = () => readdirSync(join(repository, "snapshots"));
 
@@ -68,7 +62,9 @@ test("new hosts restore it before its first start, and continue its snapshots", 
   await shell(...recover);
   assert.equal(await sql("select text from notes"), "saved");
   assert.match(await shell("docker service ps -q shop_db"), /^\w+$/);
-  assert.equal(await shell(...setPassword), "ALTER ROLE");
+  const logIn = "docker exec shop_db.1 sh -c 'PGPASSWORD=$(cat /run/secrets/db_password) psql -h db -U postgres -l'";
+  assert.match((await tryLine(lab, logIn)).output, /password authentication failed/);
+  await shell(...setPassword, logIn);
   await shell("skein job run shop_backup", "skein job run shop_restore");
 });
 
@@ -85,5 +81,13 @@ test("the backup of a database that started empty is not restored unasked, and e
   assert.equal(code, 1);
   const [, byId = []] = manualBlocks("backups.md", "Restoring");
   await shell(...byId.slice(1).map((line) => line.replace("=ID", `=${real}`)));
+  assert.equal(await sql("select text from notes"), "saved");
+});
+
+test("a backup whose repository cannot be opened says why, and the database starts again", async () => {
+  await shell(`rm ${repository}/config`);
+  const { code, output } = await tryLine(lab, "skein job run shop_backup");
+  assert.match(output, /Failed to open the repository: .*unable to open config file/);
+  assert.equal(code, 1);
   assert.equal(await sql("select text from notes"), "saved");
 });

@@ -1,25 +1,23 @@
 /** The first example of docs/backups.md with PostgreSQL, restic and an S3 server. Only the bucket and three files outlast a lab. */
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { probePort } from "../../src/base/net/tcp-probe.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { whyNoConda } from "../support/conda.ts";
-import { dumpImagesArchive, S3_PROGRAMS, s3Programs } from "../support/dump-images.ts";
+import { S3_PROGRAMS, serveBucket } from "../support/dump-images.ts";
 import { TestLab } from "../support/lab.ts";
 import { manualBlocks, runLines, tryLine } from "../support/printed-commands.ts";
 import { despiteErrors, eventually } from "../support/wait.ts";
 
 const skip = whyNoConda(S3_PROGRAMS);
 const scratch = mkdtempSync(join(tmpdir(), "skein-dumps-"));
-const S3 = "10.49.3.1:9000";
-const REPOSITORY = `s3:http://${S3}/bucket`;
+const GATEWAY = "10.49.3.1";
 let lab: TestLab;
-let stopS3 = async () => {};
+let bucket: Awaited<ReturnType<typeof serveBucket>>;
 
 const adapted = (text: string): string =>
   text
@@ -29,12 +27,12 @@ const adapted = (text: string): string =>
     .replace(/"0 \d \* \* \*"/g, "manual");
 
 /** The manual's `export` applies to its later lines, but each line gets a shell of its own. */
-const inShell = (line: string) => `export REPOSITORY=${REPOSITORY}; ${adapted(line)}`;
+const inShell = (line: string) => `export REPOSITORY=s3:${bucket.url}; ${adapted(line)}`;
 const shell = (...lines: string[]) => runLines(lab, lines.map(inShell), scratch);
 const sql = (query: string) =>
   eventually(
     query,
-    despiteErrors(() => shell(`docker exec shop_db.1 psql -U postgres shop -Atc "${query}"`)),
+    despiteErrors(() => shell(`docker exec shop_db.1 psql -h localhost -U postgres shop -Atc "${query}"`)),
   );
 const snapshots = () => readdirSync(join(scratch, "s3/bucket/snapshots"));
 const dbTasks = () => shell("docker service ps -q shop_db");
@@ -47,33 +45,25 @@ async function fails(job: string, pattern: RegExp): Promise<void> {
 }
 
 async function replaceHosts(): Promise<void> {
-  await stopS3();
+  await bucket?.[Symbol.asyncDispose]();
   await lab?.[Symbol.asyncDispose]();
-  const archive = await dumpImagesArchive();
   lab = await TestLab.up("dumps", "10.49.3.0/24", { hosts: 1, images: [] });
-  const flags = ["--addr", S3, "--auth-key", "key,secret", "--config", "", "--cache-dir", join(scratch, "cache")];
-  const s3 = spawn(join(s3Programs(), "bin/rclone"), ["serve", "s3", ...flags, join(scratch, "s3")], {
-    stdio: "ignore",
-  });
-  const exited = once(s3, "exit");
-  stopS3 = async () => void (s3.kill() && (await exited));
-  await eventually("the S3 server listens", async () => (await probePort(lab.lab.spec.gateway, 9000)) === "accepted");
+  bucket = await serveBucket(scratch, GATEWAY);
   await lab.swarm();
-  await shell(`docker load -q -i ${archive}`, ...prepare);
+  await shell(...bucket.archives.map((archive) => `docker load -q -i ${archive}`), ...prepare);
 }
 
 after(async () => {
-  await stopS3();
+  await bucket?.[Symbol.asyncDispose]();
   await lab?.[Symbol.asyncDispose]();
   removeTree(scratch);
 });
 
 test("a running database is backed up, but not an empty one or a failed dump", { skip }, async () => {
-  mkdirSync(join(scratch, "s3/bucket"), { recursive: true });
   writeFileSync(join(scratch, "restic-password.txt"), "secret\n");
   writeFileSync(
     join(scratch, "s3-credentials.txt"),
-    "[default]\naws_access_key_id = key\naws_secret_access_key = secret\n",
+    "[default]\naws_access_key_id = KEY-ID\naws_secret_access_key = SECRET-KEY\n",
   );
   const example = readFileSync(new URL("../../docs/examples/pg-dump.yml", import.meta.url), "utf8");
   writeFileSync(join(scratch, "pg-dump.yml"), adapted(example));
@@ -95,6 +85,25 @@ test("a running database is backed up, but not an empty one or a failed dump", {
   await fails("backup", /pg_dump failed on database "zz"/);
   assert.equal(snapshots().length, 1);
   await sql("drop database zz");
+});
+
+test("a job that cannot open its repository gives up with the reason", { skip }, async () => {
+  const silent = createServer((socket) => socket.on("error", () => {}).resume()).listen(9002, GATEWAY);
+  await once(silent, "listening");
+  await using _silent = silent;
+  const cases = [
+    ["backup", "SSL_CERT_FILE=/missing --env-add SSL_CERT_DIR=/missing", /certificate signed by unknown authority/],
+    ["restore", `RESTIC_REPOSITORY=s3:https://${GATEWAY}:9001/bucket`, /connection refused/],
+    ["repository", `RESTIC_REPOSITORY=s3:https://${GATEWAY}:9002/bucket`, /TLS handshake timeout/],
+  ] as const;
+  for (const [job, variable] of cases) await shell(`docker service update --detach --env-add ${variable} shop_${job}`);
+  await Promise.all(
+    cases.map(([job, , reason]) => fails(job, new RegExp(`Failed to open the repository: .*${reason.source}`))),
+  );
+  await shell(...start.filter((line) => line.includes("stack deploy")));
+  await shell("docker service update --detach --env-add RESTIC_PASSWORD_FILE=/run/secrets/db_password shop_backup");
+  await fails("backup", /Failed to open the repository: .*wrong password/);
+  await shell(...start.filter((line) => line.includes("stack deploy")));
 });
 
 test("a failed restore changes nothing, and a successful one keeps the previous database", { skip }, async () => {

@@ -7,30 +7,9 @@ import { after, before, test } from "node:test";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { guideStacks, readPage, stackBlocks } from "../support/guide.ts";
 import { TestLab } from "../support/lab.ts";
-import { POSTGRES_IMAGE, postgresArchive } from "../support/postgres.ts";
 import { manualBlocks, runLines, tryLine } from "../support/printed-commands.ts";
+import { standInArchive } from "../support/stand-ins.ts";
 import { despiteErrors, eventually } from "../support/wait.ts";
-
-/** Stands in for postgres:17. Like that image, it needs a password to initialize, and asks other hosts for it. */
-const POSTGRES_DOCKERFILE = `FROM ${POSTGRES_IMAGE}
-RUN mkdir -p /var/lib/postgresql/data && chown nobody /var/lib/postgresql/data
-COPY --chmod=755 <<'END' /usr/bin/serve
-#!/bin/sh -e
-if [ ! -e $PGDATA/PG_VERSION ]; then
-  echo "\${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}" | grep . >/tmp/password
-  initdb --no-sync --no-locale --auth trust --username postgres --pwfile /tmp/password
-  echo 'host all all all scram-sha-256' >>$PGDATA/pg_hba.conf
-fi
-exec postgres -c listen_addresses='*' -c unix_socket_directories=/tmp -c jit=off
-END
-COPY --chmod=755 <<'END' /usr/bin/pg_isready
-#!/bin/sh
-exec psql "$@" -c 'select 1'
-END
-ENV PGDATA=/var/lib/postgresql/data
-VOLUME /var/lib/postgresql/data
-USER nobody
-`;
 
 const scratch = mkdtempSync(join(tmpdir(), "skein-guide-"));
 let lab: TestLab;
@@ -43,14 +22,9 @@ const sql = (query: string) =>
   );
 
 before(async () => {
-  const archive = await postgresArchive();
+  const archive = await standInArchive("postgres");
   lab = await TestLab.up("guide", "10.197.41.0/24", { hosts: 1, images: ["web", "large"] });
-  writeFileSync(join(scratch, "Dockerfile"), POSTGRES_DOCKERFILE);
-  await shell(
-    `docker load -q -i ${archive}`,
-    "DOCKER_BUILDKIT=0 docker build -t postgres:17 .",
-    "docker tag redis redis:7",
-  );
+  await shell(`docker load -q -i ${archive}`, "docker tag redis redis:7");
 });
 
 after(async () => {

@@ -14,12 +14,12 @@ import { accessibilityViolations, Browser, consoleFor } from "../support/browser
 import { cable } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { POSTGRES_IMAGE, postgresArchive } from "../support/postgres.ts";
-import { resticArchive } from "../support/restic.ts";
+import { standInArchive } from "../support/stand-ins.ts";
 import { despiteErrors, eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
 
 const root = new URL("../..", import.meta.url).pathname;
 const example = `${root}docs/examples/restic.yml`;
-const archives = [await postgresArchive(), await resticArchive()];
+const archives = [await postgresArchive(), await standInArchive("restic")];
 const scratch = mkdtempSync(join(tmpdir(), "skein-jobs-"));
 const repository = join(scratch, "repository");
 /** It runs every task, and begins as a follower. */
@@ -34,7 +34,7 @@ const skein = (command: string) =>
   });
 const restic = (command: string) =>
   docker(
-    `run --rm --network none -e RESTIC_PASSWORD=secret -v ${repository}:/repository -v shop_data:/data:ro restic/restic restic -r /repository ${command}`,
+    `run --rm --network none -e RESTIC_PASSWORD=secret -v ${repository}:/repository -v shop_data:/data:ro restic/restic -r /repository ${command}`,
   );
 const until = <T>(what: string, check: () => Promise<T>) => eventually(what, despiteErrors(check), 2 * HANG_TIMEOUT_MS);
 const sql = (query: string) =>
@@ -87,7 +87,7 @@ after(async () => {
 test("the docker CLI neither runs nor awaits a job, and job run returns its output and status", async () => {
   const options = `--mode replicated-job --restart-condition none --stop-grace-period 0s --constraint ${AT_HOME}`;
   await docker(
-    `service create --no-resolve-image --name report ${options} --label skein.schedule=manual restic/restic sh -c`,
+    `service create --no-resolve-image --name report ${options} --label skein.schedule=manual --entrypoint sh restic/restic -c`,
     "seq 500; echo broken >&2; sleep $PAUSE; exit 7",
   );
   await docker("service update --env-add PAUSE=1 report");

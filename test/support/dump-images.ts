@@ -1,61 +1,43 @@
-/**
- * Stand-ins for the images of docs/examples/pg-dump.yml: Debian's PostgreSQL with the paths, programs and variables of
- * the official image, and conda-forge's restic. Its rclone serves S3.
- */
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync } from "node:fs";
-import { join, relative } from "node:path";
+/** The images and the bucket of docs/examples/pg-dump.yml, with conda-forge's restic. Its rclone serves S3. */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { probePort } from "../../src/base/net/tcp-probe.ts";
 import { writeArchive } from "../../src/lab/image/archive.ts";
-import { LayerWriter } from "../../src/lab/image/layer.ts";
-import { baseLayer } from "../../src/lab/image/library.ts";
-import { librariesIn, unpackPackages } from "../../src/lab/image/packages.ts";
+import { writeCertificates } from "./certificates.ts";
 import { condaPrefix } from "./conda.ts";
-
-const cache = new URL("../../.cache/dump-images", import.meta.url).pathname;
+import { cachedArchive, resticImage, standIn } from "./stand-ins.ts";
+import { eventually } from "./wait.ts";
 
 export const S3_PROGRAMS = "restic-rclone";
 export const s3Programs = (): string => condaPrefix(S3_PROGRAMS, "restic>=0.17", "rclone>=1.65");
+const restic = (bundle?: string) => resticImage(join(s3Programs(), "bin/restic"), bundle);
 
-const SERVE = `#!/bin/sh -e
-chown postgres: $PGDATA
-chmod 700 $PGDATA
-if [ ! -s $PGDATA/PG_VERSION ]; then
-  gosu postgres initdb --no-sync --auth trust --pwfile $POSTGRES_PASSWORD_FILE
-  echo 'host all all all scram-sha-256' >>$PGDATA/pg_hba.conf
-  echo "create database $POSTGRES_DB" | gosu postgres postgres --single postgres
-fi
-exec gosu postgres postgres -c listen_addresses='*'
-`;
+/** The path of the archive with `postgres:17`, and a `restic/restic` that trusts no CA. The first call needs a network. */
+export const dumpImagesArchive = (): Promise<string> =>
+  cachedArchive("dump", async () => [await standIn("postgres"), await restic()]);
 
-/** The path of the archive for `docker load`, with `postgres:17` and `restic/restic`. The first call needs a network. */
-export async function dumpImagesArchive(): Promise<string> {
-  const archive = join(cache, "images.tar");
-  if (existsSync(archive) && statSync(archive).mtimeMs > statSync(import.meta.filename).mtimeMs) return archive;
-  mkdirSync(cache, { recursive: true });
-  const root = await unpackPackages(cache, ["postgresql", "busybox", "bash", "sed", "gosu"]);
-  const [version] = readdirSync(join(root, "usr/lib/postgresql"));
-  const home = `usr/lib/postgresql/${version}`;
-  const layer = new LayerWriter().dir("var/lib/postgresql/data").dir("var/run/postgresql", 0o1777);
-  const tools = ["postgres", "initdb", "psql", "pg_ctl", "pg_dump", "pg_dumpall"].map((name) => `${home}/bin/${name}`);
-  for (const path of [...tools, "bin/bash", "bin/sed"]) {
-    layer.copy(root, path);
-    for (const library of await librariesIn(root, path)) layer.copy(root, library);
-  }
-  layer.copy(root, "usr/sbin/gosu");
-  for (const name of ["plpgsql", "dict_snowball"]) layer.copy(root, `${home}/lib/${name}.so`);
-  for (const entry of readdirSync(join(root, "usr/share/postgresql"), { recursive: true, withFileTypes: true })) {
-    if (entry.isFile()) layer.copy(root, relative(root, join(entry.parentPath, entry.name)), 0o644);
-  }
-  layer
-    .dir("usr/share/zoneinfo")
-    .file("usr/bin/serve", SERVE, 0o755)
-    .file("etc/passwd", "root:x:0:0::/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n")
-    .file("etc/group", "root:x:0:\npostgres:x:999:\n");
-  const Env = [`PATH=/${home}/bin:/usr/sbin:/usr/bin:/bin`, "PGDATA=/var/lib/postgresql/data"];
-  const config = { Cmd: ["serve"], Env, StopSignal: "SIGINT", Volumes: { "/var/lib/postgresql/data": {} } };
-  const restic = new LayerWriter().file("usr/bin/restic", readFileSync(join(s3Programs(), "bin/restic")), 0o755);
-  await writeArchive(archive, [
-    { tags: ["postgres:17"], layers: [await baseLayer(root), await layer.finish()], config },
-    { tags: ["restic/restic:latest"], layers: [await restic.finish()], config: { Cmd: ["restic"] } },
-  ]);
-  return archive;
+/**
+ * Serves `directory`/s3/bucket over HTTPS, with the guide's keys. Load `archives` in their order: the last one gives
+ * restic's image the bucket's CA, as the original has the public ones.
+ */
+export async function serveBucket(directory: string, address: string) {
+  mkdirSync(join(directory, "s3/bucket"), { recursive: true });
+  const { server } = await writeCertificates(directory, ["server"], [address]);
+  const trusting = join(directory, "restic.tar");
+  await writeArchive(trusting, [await restic(readFileSync(server.ca, "utf8"))]);
+  const archives = [await dumpImagesArchive(), trusting];
+  const access = ["--addr", `${address}:9000`, "--auth-key", "KEY-ID,SECRET-KEY"];
+  const files = ["--cert", server.cert, "--key", server.key, "--config", "", "--cache-dir", join(directory, "cache")];
+  const child = spawn(join(s3Programs(), "bin/rclone"), ["serve", "s3", ...access, ...files, join(directory, "s3")], {
+    stdio: "ignore",
+  });
+  const exited = once(child, "exit");
+  await eventually("the S3 server listens", async () => (await probePort(address, 9000)) === "accepted");
+  return {
+    url: `https://${address}:9000/bucket`,
+    archives,
+    [Symbol.asyncDispose]: async () => void (child.kill() && (await exited)),
+  };
 }

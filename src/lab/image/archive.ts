@@ -20,6 +20,7 @@ export interface ImageRecipe {
     User?: string;
     Env?: string[];
     ExposedPorts?: Record<string, object>;
+    Volumes?: Record<string, object>;
     WorkingDir?: string;
   };
 }

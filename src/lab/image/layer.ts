@@ -12,11 +12,11 @@ export class LayerWriter {
   readonly #tar: Pack = pack();
   readonly #seen = new Set<string>();
 
-  dir(path: string, mode = 0o755): this {
+  dir(path: string, mode = 0o755, owner = 0): this {
     if (path === "." || path === "" || this.#seen.has(path)) return this;
     this.dir(dirname(path));
     this.#seen.add(path);
-    this.#tar.entry({ name: `${path}/`, type: "directory", mode, mtime });
+    this.#tar.entry({ name: `${path}/`, type: "directory", mode, uid: owner, gid: owner, mtime });
     return this;
   }
 

@@ -1,19 +1,19 @@
 /**
  * Substitutes for the images that the example stacks name, built from Debian packages that are unpacked in
- * `.cache/applications` and never installed. The first use needs a network.
+ * `.cache/applications` and never installed. They follow the rule of ../stand-ins.ts. The first use needs a network.
  */
 import { execFileSync } from "node:child_process";
-import { existsSync, globSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { ImageRecipe } from "../../../src/lab/image/archive.ts";
-import { LayerWriter } from "../../../src/lab/image/layer.ts";
 import { baseLayer } from "../../../src/lab/image/library.ts";
-import { librariesIn, unpackPackages } from "../../../src/lab/image/packages.ts";
+import { unpackPackages } from "../../../src/lab/image/packages.ts";
+import { busyboxLayer, layerOf, slimLayer, slimPackages, withUser } from "../stand-ins.ts";
 import { traefikProgram } from "../traefik.ts";
 
 const cache = new URL("../../../.cache/applications", import.meta.url).pathname;
 const servers = ["patroni", "python3-etcd", "postgresql", "etcd-server", "haproxy", "redis-server", "nginx-light"];
-const root = await unpackPackages(cache, [...servers, "busybox", "curl", "python3-redis"]);
+const root = await unpackPackages(cache, [...servers, ...slimPackages, "gosu", "busybox", "curl", "python3-redis"]);
 
 // Installing the packages would do this. Without it, every start of Patroni compiles its modules.
 if (!existsSync(join(root, "compiled"))) {
@@ -22,53 +22,62 @@ if (!existsSync(join(root, "compiled"))) {
   writeFileSync(join(root, "compiled"), "");
 }
 
-/** Starts a layer with the files that match, and the libraries that the `programs` need. */
-async function layerOf(programs: string[], data: string[] = []): Promise<LayerWriter> {
-  const layer = new LayerWriter();
-  for (const program of globSync(programs, { cwd: root })) {
-    for (const path of [program, ...(await librariesIn(root, program))]) layer.copy(root, path);
-  }
-  for (const path of globSync(data, { cwd: root })) {
-    if (statSync(join(root, path), { throwIfNoEntry: false })?.isFile()) layer.copy(root, path);
-  }
-  return layer;
-}
-
-const base = await baseLayer(root);
+const slim = await slimLayer(root);
 const interpreter = ["usr/bin/python3", "usr/lib/python3*/**/*.so"];
 // Threads load libgcc when they exit.
-const python = await (await layerOf(interpreter, ["usr/lib/python3*/**", "lib/*/libgcc_s.so.1"])).finish();
+const python = await (await layerOf(root, interpreter, ["usr/lib/python3*/**", "lib/*/libgcc_s.so.1"])).finish();
 
-const NGINX_CONF = `daemon off; user root; error_log stderr; events {}
+const NGINX_CONF = `user nginx; error_log stderr; events {}
 http { access_log off; server { listen 80; return 200 "$hostname"; } }
+`;
+
+/** The server gives up root only if it is the command, and not under a shell. */
+const REDIS_ENTRYPOINT = `#!/bin/sh -e
+if [ "$1" = redis-server ] && [ $(id -u) = 0 ]; then chown -R redis .; exec gosu redis "$0" "$@"; fi
+umask 0077
+exec "$@"
 `;
 
 export type Image = Omit<ImageRecipe, "tags">;
 
 const recipes = {
-  client: async () => ({ layers: [base, python], config: { Cmd: ["python3"] } }),
+  client: async () => ({ layers: [await baseLayer(root), python], config: { Cmd: ["python3"] } }),
   async patroni() {
     const postgres =
       "usr/lib/postgresql/*/{bin/{postgres,initdb,pg_*},lib/{plpgsql,dict_snowball,libpqwalreceiver}.so}";
     const programs = [postgres, "usr/bin/{etcd,curl}", "usr/sbin/haproxy"];
-    const layer = await layerOf(programs, ["usr/bin/patroni", "usr/share/postgresql/**"]);
-    layer.file("etc/passwd", "root:x:0:0::/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n");
-    layer.dir("usr/share/zoneinfo").dir("var/lib/postgresql", 0o777);
-    return { layers: [base, python, await layer.finish()], config: { Cmd: ["sh"] } };
+    const layer = await layerOf(root, programs, ["usr/bin/patroni", "usr/share/postgresql/**"]);
+    withUser(layer, "postgres", 999, "/var/lib/postgresql");
+    layer.dir("usr/share/zoneinfo").dir("var/lib/postgresql", 0o755, 999);
+    return { layers: [slim, python, await layer.finish()], config: { Cmd: ["bash"] } };
   },
   async "redis:7"() {
-    const layer = await layerOf(["usr/bin/redis-{server,cli}"]);
-    return { layers: [base, await layer.finish()], config: { Cmd: ["redis-server"] } };
+    const layer = await layerOf(root, ["usr/bin/redis-{server,cli}"], ["usr/sbin/gosu"]);
+    withUser(layer, "redis", 999, "/home/redis").dir("data", 0o755, 999);
+    layer.file("usr/local/bin/docker-entrypoint.sh", REDIS_ENTRYPOINT, 0o755);
+    const config = {
+      Entrypoint: ["docker-entrypoint.sh"],
+      Cmd: ["redis-server"],
+      WorkingDir: "/data",
+      Volumes: { "/data": {} },
+    };
+    return { layers: [slim, await layer.finish()], config };
   },
   async nginx() {
-    const layer = await layerOf(["usr/sbin/nginx", "usr/bin/curl"]);
-    layer.dir("var/lib/nginx").file("etc/nginx/nginx.conf", NGINX_CONF);
-    return { layers: [base, await layer.finish()], config: { Cmd: ["nginx"], StopSignal: "SIGQUIT" } };
+    const layer = await layerOf(root, ["usr/sbin/nginx", "usr/bin/curl"]);
+    withUser(layer, "nginx", 101, "/nonexistent")
+      .dir("run")
+      .dir("var/lib/nginx")
+      .file("etc/nginx/nginx.conf", NGINX_CONF);
+    return {
+      layers: [slim, await layer.finish()],
+      config: { Cmd: ["nginx", "-g", "daemon off;"], StopSignal: "SIGQUIT" },
+    };
   },
   async "traefik:v3"() {
-    const layer = await layerOf([], ["lib/*/lib{dl,pthread,resolv}.so.*"]);
+    const layer = await layerOf(root, [], ["lib/*/lib{dl,pthread,resolv}.so.*"]);
     layer.copy("/", traefikProgram(), 0o755, "usr/bin/traefik");
-    return { layers: [base, await layer.finish()], config: { Entrypoint: ["traefik"], Cmd: [] } };
+    return { layers: [await busyboxLayer(root), await layer.finish()], config: { Entrypoint: ["traefik"], Cmd: [] } };
   },
 } satisfies Record<string, () => Promise<Image>>;
 

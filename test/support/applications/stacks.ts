@@ -68,6 +68,8 @@ export const stacks = {
       const [slot] = slots;
       assert.ok(slot && slots.size === 1, "the Sentinels disagree");
       const host = await hostOfSlot(swarm, "app_redis", slot);
+      for (const service of ["app_redis", "app_sentinel"])
+        assert.match(await exec(swarm, host, service, "grep Uid /proc/1/status"), /999/, `the user of ${service}`);
       const info = await exec(swarm, host, "app_redis", "redis-cli info replication");
       assert.equal(info.match(/state=online,offset=\d+,lag=[01]\b/g)?.length, 2, info);
       return host;

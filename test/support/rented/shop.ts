@@ -25,6 +25,8 @@ export const commandsIn = (block: string) =>
 export const application = {
   Dockerfile: `FROM scratch
 COPY --from=postgres:17 / /
+COPY --from=busybox /bin/busybox /bin/
+RUN ln -s busybox /bin/httpd && ln -s busybox /bin/wget
 RUN ln -s /usr/lib/postgresql/*/bin/psql /usr/bin/psql
 COPY --chmod=755 www /www
 STOPSIGNAL SIGKILL

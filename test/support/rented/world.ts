@@ -1,23 +1,23 @@
 /** A laptop and servers, with local stand-ins for Docker Hub, DNS, a CA, S3, a chat and Skein's repository. */
-import { spawn } from "node:child_process";
-import { cpSync, mkdirSync, mkdtempSync } from "node:fs";
+import { cpSync, mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { alertReceiver } from "../alerts.ts";
 import { cloneWorkingTree } from "../clone.ts";
-import { dumpImagesArchive, s3Programs } from "../dump-images.ts";
+import { serveBucket } from "../dump-images.ts";
 import { serveNames, startPebble } from "../https/authority.ts";
 import { httpsArchive } from "../https/images.ts";
 import { openSite } from "../machine.ts";
-import { PackageProxy } from "../package-proxy.ts";
 import { packageOf, version } from "../package.ts";
+import { PackageProxy } from "../package-proxy.ts";
+import { standInArchive } from "../stand-ins.ts";
 import { serveArchives } from "./mirror.ts";
 import { Workstation } from "./servers.ts";
 
 export async function openWorld(held: AsyncDisposableStack, subnet: string, certificateSeconds?: number) {
   const deb = packageOf(version);
-  const archives = [await dumpImagesArchive(), await httpsArchive("proxy")];
+  const archives = [await standInArchive("busybox"), await httpsArchive("proxy")];
   const site = held.use(await openSite(subnet));
   const outside = site.connect();
   /** The servers of a lab's tests need only its gateway. */
@@ -26,11 +26,9 @@ export async function openWorld(held: AsyncDisposableStack, subnet: string, cert
   held.use(await serveNames(asLab, records));
   const pebble = held.use(await startPebble(asLab, 14_000, certificateSeconds));
   const chat = held.use(await alertReceiver(asLab));
-  held.use(await serveArchives(outside, 5000, archives));
   const storage = held.adopt(mkdtempSync(join(tmpdir(), "skein-s3-")), removeTree);
-  mkdirSync(join(storage, "s3/bucket"), { recursive: true });
-  const s3 = ["--addr", `${outside}:9000`, "--auth-key", "KEY-ID,SECRET-KEY", "--config", "", "--cache-dir", storage];
-  held.use(spawn(join(s3Programs(), "bin/rclone"), ["serve", "s3", ...s3, join(storage, "s3")], { stdio: "ignore" }));
+  const bucket = held.use(await serveBucket(storage, outside));
+  held.use(await serveArchives(outside, 5000, [...archives, ...bucket.archives]));
 
   const laptop = await Workstation.boot(site);
   const { root } = laptop.machine;
@@ -50,5 +48,5 @@ export async function openWorld(held: AsyncDisposableStack, subnet: string, cert
       echo '{ "registry-mirrors": ["http://${outside}:5000"] }' >/etc/docker/daemon.json`);
     return server;
   }
-  return { laptop, rent, records, pebble, chat, bucket: `http://${outside}:9000/bucket` };
+  return { laptop, rent, records, pebble, chat, bucket: bucket.url };
 }
