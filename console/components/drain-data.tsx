@@ -50,7 +50,7 @@ export function DrainData({ node, replan }: DrainDataProps) {
           const name = `${subject.service}.${subject.slot}`;
           return (
             <li key={name}>
-              <b>{name}</b> <span class="soft">{subject.pinned ? "pinned" : "not pinned"}</span>
+              <b>{name}</b>
               {mayMove && (
                 <Opener
                   className="after"

@@ -63,7 +63,7 @@ export function ServiceData({ service }: { readonly service: ServiceRow }) {
     <section class="moves">
       <div class="head">
         <h2>Data</h2>
-        {owns && (canBePinned || pinnedBy.includes("command")) && (
+        {owns && (canBePinned || pinnedBy.length > 0) && (
           <PinButton service={service} pinnedBy={pinnedBy} done={setWarnings} />
         )}
       </div>
@@ -87,17 +87,12 @@ interface PinProps {
 }
 
 function PinButton({ service: { id, name }, pinnedBy, done }: PinProps) {
-  const [action, verb] = pinnedBy.includes("command") ? (["unpin", "Unpin"] as const) : (["pin", "Pin"] as const);
-  const consequences = pinnedBy.includes("label")
-    ? {
-        pin: "Its label pins it now, but a deploy without the label would end that. This pin lasts until you unpin it.",
-        unpin: "It stays pinned for as long as it has the label skein.placement.stay.",
-      }
-    : {
-        pin: "Each slot then starts only on the node that has its data, and waits while that node is down or drained. No task restarts, and no deploy removes this pin.",
-        unpin:
-          "If a slot's node is down, drained or excluded by a constraint, now or later, the slot starts on another node without its data.",
-      };
+  const [action, verb] = pinnedBy.length > 0 ? (["unpin", "Unpin"] as const) : (["pin", "Pin"] as const);
+  const consequences = {
+    pin: "Each slot then starts only on the node that has its data, and waits while that node is down or drained. No task restarts, and no deploy removes this pin.",
+    unpin:
+      "If a slot's node is down, drained or excluded by a constraint, now or later, the slot starts on another node without its data. No deploy brings the pin back.",
+  };
   const run = async () => done((await apiRequest<ServicePinView>(`/api/services/${id}/${action}`, {})).warnings);
   return (
     // The key closes the dialog if another user gets there first, so that it does not turn into its opposite.

@@ -94,7 +94,7 @@ interface DialogProps {
   readonly done: (move: VolumeMoveView) => void;
 }
 
-export function MoveDialog({ subject: { service, serviceId, slot, pinned }, nodeId, close, done }: DialogProps) {
+export function MoveDialog({ subject: { service, serviceId, slot }, nodeId, close, done }: DialogProps) {
   const nodes = [...useTopic("nodes").rows.values()].filter(({ id }) => id !== nodeId).sort(byName);
   const [chosen, choose] = useState("");
   const [maxDowntime, setMaxDowntime] = useState("");
@@ -102,7 +102,7 @@ export function MoveDialog({ subject: { service, serviceId, slot, pinned }, node
   const [discardNested, setDiscardNested] = useState(false);
   const path = `/api/services/${serviceId}/move`;
   const { value, error } = useApi<VolumeMovePlan>(
-    `${path}/plan?${new URLSearchParams({ slot: `${slot}`, node: chosen, unpinned: `${!pinned}`, discardNested: `${discardNested}` })}`,
+    `${path}/plan?${new URLSearchParams({ slot: `${slot}`, node: chosen, discardNested: `${discardNested}` })}`,
   );
   // The plan for the previous choice stays until the new one has arrived.
   const plan = chosen === "" || value?.toId === chosen ? value : undefined;
@@ -113,7 +113,7 @@ export function MoveDialog({ subject: { service, serviceId, slot, pinned }, node
       title={`Move ${service}.${slot} with its volumes`}
       verb="Move"
       close={close}
-      command={pinned ? `skein service move${flags} ${service}.${slot} ${shellWord(plan?.to || "NODE")}` : ""}
+      command={`skein service move${flags} ${service}.${slot} ${shellWord(plan?.to || "NODE")}`}
       disabled={!plan || plan.refusals.length > 0}
       run={() =>
         apiRequest<VolumeMoveView>(path, {
@@ -121,7 +121,6 @@ export function MoveDialog({ subject: { service, serviceId, slot, pinned }, node
           node: plan?.toId,
           maxDowntime,
           verify,
-          unpinned: !pinned,
           discardNested,
         }).then(done)
       }

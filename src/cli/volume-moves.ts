@@ -42,7 +42,6 @@ function pathOf({ service, slot }: SlotName, suffix: string, node: string | unde
   const query = { node, maxDowntime: flags.maxDowntime, verify: flags.verify };
   const search = new URLSearchParams({ slot: String(slot) });
   for (const [key, value] of Object.entries(query)) if (value !== undefined) search.set(key, value);
-  if (flags.moveVolumes) search.set("unpinned", "1");
   if (flags.discardNested) search.set("discardNested", "1");
   return `/skein/v1/services/${encodeURIComponent(service)}/move${suffix}?${search}`;
 }

@@ -6,7 +6,7 @@ import type { ConsoleUser } from "./roles.ts";
 import { type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
 
 const MOVES = "/skein/v1/volume-moves";
-const newMove = struct({ slot: int, node: str, maxDowntime: str, verify: str, unpinned: bool, discardNested: bool });
+const newMove = struct({ slot: int, node: str, maxDowntime: str, verify: str, discardNested: bool });
 const moveShape = struct({ service: str, slot: int, from: str, to: str });
 
 const pathOf = (service: string, suffix: string, query: Record<string, string>) =>
@@ -32,13 +32,13 @@ export function consoleVolumeMoveRoutes(target: EngineAddress): ConsoleRoute[] {
       pageJson(await call(target, { path: `${MOVES}/${encodeURIComponent(id)}`, signal })),
     ),
     consoleRoute("own", "GET", "/api/services/:id/move/plan", async ({ params: { id = "" }, query, signal }) => {
-      const names = ["slot", "node", "unpinned", "discardNested"];
+      const names = ["slot", "node", "discardNested"];
       const path = pathOf(id, "/plan", Object.fromEntries(names.map((name) => [name, query.get(name) ?? ""])));
       return pageJson(await call(target, { path, signal, timeoutMs: 0 }));
     }),
     consoleRoute("own", "POST", "/api/services/:id/move", ({ params: { id = "" }, body, user }) => {
-      const { slot, node, maxDowntime, verify, unpinned, discardNested } = newMove(body, "");
-      const consent = { ...(unpinned && { unpinned: "1" }), ...(discardNested && { discardNested: "1" }) };
+      const { slot, node, maxDowntime, verify, discardNested } = newMove(body, "");
+      const consent = { ...(discardNested && { discardNested: "1" }) };
       return post(user, "move", pathOf(id, "", { slot: String(slot), node, maxDowntime, verify, ...consent }));
     }),
     consoleRoute("own", "POST", "/api/volume-moves/:id/cancel", ({ params: { id = "" }, user }) =>

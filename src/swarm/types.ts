@@ -18,6 +18,8 @@ import type {
   Service,
   Task,
   VolumeMove,
+  PinRecord,
+  VolumePin,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import type {
   ClusterSpec,
@@ -326,9 +328,13 @@ export interface ControlApi {
   runJob(id: string): Promise<Service>;
   /** Ends a job's active run. Its tasks stop afterwards. */
   stopJob(id: string): Promise<Service>;
+  /** Where the slots of pinned services have their data. */
+  pins(): readonly VolumePin[];
+  /** Says whom a service waits for or can write beside, after a change from `before`. It need not be stored. */
+  writerWarnings(before: Service | undefined, service: Service): string[];
   /** Has the effect of the label `skein.placement.stay`, without changing the spec. */
   pinService(id: string, multipleWriters?: boolean): Promise<Service>;
-  /** Reverses `pinService`. `ref` is a service's ID, or the name of a removed service. */
+  /** Turns a service's pin off, whatever its labels say. `ref` is a service's ID, or the name of a removed service. */
   unpinService(ref: string): Promise<void>;
   /**
    * Releases a slot that is pinned to the node of its volumes, so that it can start on another node. Throws while a
@@ -336,9 +342,9 @@ export interface ControlApi {
    */
   releaseSlot(id: string, slot: bigint, hold?: boolean): Promise<void>;
   /** Plans a move of the slot's volumes. If `targetNodeId` is empty, the checks of the target are skipped. */
-  previewVolumeMove(id: string, slot: bigint, targetNodeId: string, withUnpinned?: boolean): StoredMovePlan;
-  /** What a drain would move off a node besides its pinned slots, and what it cannot move. */
-  unpinnedDrainVolumes(node: Node): DrainVolumes;
+  previewVolumeMove(id: string, slot: bigint, targetNodeId: string): StoredMovePlan;
+  /** The data that no move takes off a node, because no pin covers it. */
+  unpinnedData(node: Node): DrainVolumes["left"];
   /** The tasks, not yet assigned, for which an update, a move or a waiting job may be preparing this node. */
   incomingTasks(nodeId: string): Task[];
   /** Starts a move, of which the caller sets the id, slot, target and options. `cluster()` has its progress. */
@@ -442,7 +448,7 @@ export interface PreviewStep {
   readonly staysDown?: boolean;
 }
 
-export type StoreObject = Cluster | Node | Service | Task | Network | Secret | Config;
+export type StoreObject = Cluster | Node | Service | Task | Network | Secret | Config | PinRecord;
 
 export interface RepinRequest {
   readonly serviceId: string;

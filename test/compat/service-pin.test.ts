@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { pinnedBy } from "../../src/swarm/manager/data/pins/pins.ts";
+import { pinnedBy } from "../../src/swarm/manager/data/pins/pinned.ts";
 import { decodeObject } from "../../src/swarm/store/objects.ts";
 
 const read = (name: string) => readFileSync(new URL(`fixtures/${name}`, import.meta.url));
@@ -20,10 +20,10 @@ test("a removed service's pin and node are still known", () => {
 test("stored twins keep their order, and whether they run in parallel", () => {
   const { twinPairs } = decodeObject("cluster", read("twin-pairs-1.pb"), 1n);
   assert.deepEqual(
-    twinPairs.map((pair) => [pair.firstId, pair.secondId, pair.sideBySide, pair.unsettledChanges]),
+    twinPairs.map((pair) => [pair.firstId, pair.secondId, pair.sideBySide]),
     [
-      ["a", "b", false, 2],
-      ["c", "d", true, 0],
+      ["a", "b", false],
+      ["c", "d", true],
     ],
   );
 });

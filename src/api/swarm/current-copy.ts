@@ -6,8 +6,8 @@ import { create } from "@bufbuild/protobuf";
 import { type Node, VolumeMoveSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { conflict, invalid, notFound } from "../../base/errors.ts";
 import { shortId, swarmId } from "../../base/id.ts";
+import { stays } from "../../swarm/manager/data/pins/pinned.ts";
 import { nextTaskOf } from "../../swarm/manager/orchestrator/tasks/task.ts";
-import { stays } from "../../swarm/manager/data/pins/pins.ts";
 import { isLost } from "../../swarm/manager/tasks.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
@@ -42,7 +42,7 @@ const keyOf = (pin: VolumePin) => `${slotName(pin)} ${pin.source}`;
  * matched by the copy's data ID or, failing that, by its volume name.
  */
 function ownersOf(control: ControlApi, copies: readonly OldCopy[], chosen: string): [VolumePin, ...VolumePin[]] {
-  const named = control.cluster().volumePins.filter((pin) => {
+  const named = control.pins().filter((pin) => {
     const service = control.named("service", pin.serviceName);
     return !pin.provisional && (!service || stays(service)) && copies.some(({ volume }) => volume === pin.source);
   });
@@ -70,7 +70,7 @@ export function currentCopyRoutes(api: SwarmApi): ApiRoute[] {
       const service = findService(control, request.params.id);
       const slot = slotParameter(request);
       const target = targetOf(control, request);
-      const before = control.cluster().volumePins;
+      const before = control.pins();
       const force = request.query.bool("force");
       const own = before.filter((pin) => !pin.provisional && slotName(pin) === `${nameOf(service)}.${slot}`);
       const isThere = (pin: VolumePin) => pin.nodeId === target.id && !pin.displaced;
@@ -93,8 +93,8 @@ export function currentCopyRoutes(api: SwarmApi): ApiRoute[] {
       await control.repinSlot({ serviceId: service.id, slot, nodeId: target.id, force });
       const checkIds = new Map(before.filter(isThere).map((pin) => [keyOf(pin), pin.checkId]));
       const repinned = control
-        .cluster()
-        .volumePins.filter((pin) => isThere(pin) && checkIds.get(keyOf(pin)) !== pin.checkId)
+        .pins()
+        .filter((pin) => isThere(pin) && checkIds.get(keyOf(pin)) !== pin.checkId)
         .map((pin) => ({ service: pin.serviceName, slot: Number(pin.slot), source: pin.source }));
       return json({ node: nodeNameOf(target), repinned } satisfies RepinView);
     }),

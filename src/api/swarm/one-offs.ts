@@ -8,11 +8,10 @@ import { HTTPS_PROXY } from "../../base/net/https-labels.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { ONE_OFF_CONTAINER_LABEL } from "../../engine/swarm/container.ts";
 import type { Engine } from "../../engine/types.ts";
-import { byAge } from "../../swarm/manager/orchestrator/tasks/task.ts";
-import { hasStarted } from "../../swarm/manager/data/placement/predecessor.ts";
+import { modelTask } from "../../swarm/manager/data/pins/pinned.ts";
 import { allows, boundBy } from "../../swarm/manager/data/pins/pins.ts";
-import { modelTask } from "../../swarm/manager/data/writers/writers.ts";
-import { isLost, isOnNode } from "../../swarm/manager/tasks.ts";
+import { lastServed } from "../../swarm/manager/data/placement/predecessor.ts";
+import { isLost } from "../../swarm/manager/tasks.ts";
 import { holdsAgainst, volumeHolds } from "../../swarm/manager/data/moves/holds.ts";
 import { isOneOff } from "../../swarm/specs/one-off.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
@@ -40,7 +39,8 @@ const MAX_PREFIX_LENGTH = 50;
  */
 async function dataNode(api: SwarmApi, control: ControlApi, service: Service, task: Task): Promise<Node | undefined> {
   const name = nameOf(service);
-  const { volumePins, releasedVolumes } = control.cluster();
+  const volumePins = control.pins();
+  const { releasedVolumes } = control.cluster();
   const bound = boundBy(volumePins, name, task);
   if (bound.length > 0) {
     const node = control.nodes().find((candidate) => allows(bound, candidate));
@@ -48,10 +48,12 @@ async function dataNode(api: SwarmApi, control: ControlApi, service: Service, ta
     throw conflict(`no node has all the data of ${name}; see docker service ps ${name}`);
   }
   if (nodeStorageOf(task).length === 0) return undefined;
-  const ran = control.tasks().filter((other) => other.serviceId === service.id && hasStarted(other));
-  const first = ran.filter(({ slot }) => slot <= 1n);
-  const own = (first.length > 0 ? first : ran).sort(byAge);
-  const node = control.node((own.findLast(isOnNode) ?? own.at(-1))?.nodeId ?? "");
+  const slots = Map.groupBy(
+    control.tasks().filter(({ serviceId }) => serviceId === service.id),
+    ({ slot }) => slot,
+  );
+  const [served] = [...slots].sort(([a], [b]) => Number(a - b)).flatMap(([, tasks]) => lastServed(tasks) ?? []);
+  const node = control.node(served?.nodeId ?? "");
   if (node || searchedVolumes(task).length === 0) return node;
   const { caller } = (api.moveNodes ?? moveNodesOf)(control);
   const result = await searchVolumes([task], control.nodes(), caller, api.clock ?? systemClock);

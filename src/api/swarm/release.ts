@@ -23,9 +23,9 @@ export function releaseRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("POST", "/skein/v1/services/:id/release", async (request) => {
       const control = controlOf(api);
       const slot = slotParameter(request);
-      const before = control.cluster().volumePins;
+      const before = control.pins();
       await control.releaseSlot(findService(control, request.params.id).id, slot, request.query.bool("hold"));
-      const kept = new Set(control.cluster().volumePins.map(keyOf));
+      const kept = new Set(control.pins().map(keyOf));
       const released = before.filter((pin) => !kept.has(keyOf(pin))).map(pinView);
       return json({ released } satisfies ReleaseView);
     }),

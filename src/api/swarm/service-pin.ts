@@ -1,7 +1,8 @@
 /** The routes of `skein service pin` and `unpin`. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServicePinView } from "../../diagnostics/inspect/types.ts";
-import { pinnedBy, stays } from "../../swarm/manager/data/pins/pins.ts";
+import { isRemovedPinned } from "../../swarm/manager/data/pins/commands.ts";
+import { pinnedBy, stays, allowsMultipleWriters } from "../../swarm/manager/data/pins/pinned.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { dataWarnings, pinsOfService } from "../../swarm/volumes/pin-warnings.ts";
@@ -10,11 +11,10 @@ import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findService, type SwarmApi, swarmRoute } from "./lookup.ts";
 import { pinView } from "./release.ts";
 import { otherVolumeWarnings } from "./start-warnings.ts";
-import { allowsMultipleWriters } from "../../swarm/manager/data/writers/writers.ts";
 
 function viewOf(name: string, service: Service | undefined, control: ControlApi, warnings: string[]): ServicePinView {
   if (!service || !stays(service)) return { service: name, pinnedBy: [], pins: [], warnings };
-  const pins = pinsOfService({ service, cluster: control.cluster(), node: (id) => control.node(id) });
+  const pins = pinsOfService({ service, pins: () => control.pins(), node: (id) => control.node(id) });
   return {
     service: name,
     pinnedBy: pinnedBy(service),
@@ -30,7 +30,7 @@ export function servicePinRoutes(api: SwarmApi): ApiRoute[] {
     // declares that several tasks may write to them at once.
     swarmRoute("POST", "/skein/v1/services/:id/pin", async ({ params, query }) => {
       const control = controlOf(api);
-      const before = { service: findService(control, params.id), cluster: control.cluster() };
+      const before = { service: findService(control, params.id), pins: control.pins() };
       const multipleWriters = query.bool("multipleWriters");
       const service = await control.pinService(before.service.id, multipleWriters);
       const view = viewOf(nameOf(service), service, control, dataWarnings(before, service, control));
@@ -47,17 +47,16 @@ export function servicePinRoutes(api: SwarmApi): ApiRoute[] {
       return json(view satisfies ServicePinView);
     }),
 
-    // Undoes `skein service pin`, even for a removed service. The label `skein.placement.stay` still applies.
+    // Turns off the pin of a service, even of a removed one, whatever its labels say.
     swarmRoute("POST", "/skein/v1/services/:id/unpin", async ({ params }) => {
       const control = controlOf(api);
       const isRemoved =
-        control.cluster().pinnedServiceNames.includes(params.id) && !control.named("service", params.id);
+        isRemovedPinned(params.id, control.cluster(), control.pins()) && !control.named("service", params.id);
       const id = isRemoved ? params.id : findService(control, params.id).id;
       await control.unpinService(id);
       const service = control.service(id);
       const name = service ? nameOf(service) : params.id;
-      const warnings = service && stays(service) ? [`${name} is still pinned by its label skein.placement.stay`] : [];
-      return json(viewOf(name, service, control, warnings) satisfies ServicePinView);
+      return json(viewOf(name, service, control, []) satisfies ServicePinView);
     }),
   ];
 }

@@ -35,7 +35,7 @@ import { specForApiVersion } from "./versions.ts";
 import { blockedUpdateWarnings } from "./blocked-update.ts";
 import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
 import { skippedVersionWarnings } from "../../swarm/manager/orchestrator/rollouts/rollback-target.ts";
-import { firstStartWarnings, otherVolumeWarnings, secondWriterWarnings, twinWarnings } from "./start-warnings.ts";
+import { otherVolumeWarnings } from "./start-warnings.ts";
 import { nameOf, stoppedText } from "../../swarm/status/names.ts";
 
 const modeNames = {
@@ -157,12 +157,8 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...noRunWarnings(undefined, spec),
       ];
       const service = await control.createService(spec);
-      warnings.push(...dataWarnings({ cluster: control.cluster() }, service, control));
-      warnings.push(
-        ...firstStartWarnings(service, control),
-        ...httpsWarnings(service, control),
-        ...secondWriterWarnings(undefined, service, control),
-      );
+      warnings.push(...dataWarnings({ pins: control.pins() }, service, control));
+      warnings.push(...control.writerWarnings(undefined, service), ...httpsWarnings(service, control));
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
     }),
 
@@ -191,10 +187,9 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...noRunWarnings(service.spec, rollback === "previous" ? service.previousSpec : spec),
       ];
       if (service.stopped) warnings.push(`${nameOf(service)} gets no running task, because ${stoppedText}`);
-      const before = { service, cluster: control.cluster() };
+      const before = { service, pins: control.pins() };
       const updated = await control.updateService(service.id, version, spec, rollback === "previous");
-      warnings.push(...dataWarnings(before, updated, control), ...twinWarnings(updated, control));
-      warnings.push(...secondWriterWarnings(service, updated, control));
+      warnings.push(...dataWarnings(before, updated, control), ...control.writerWarnings(service, updated));
       warnings.push(...(await otherVolumeWarnings(api, control, service, updated)));
       warnings.push(...httpsWarnings(updated, control));
       return json({ Warnings: warnings.length ? warnings : null });

@@ -1,5 +1,4 @@
 /** /skein/v1/slots: where each stateful slot has its data. */
-import { systemClock } from "../../base/time/clock.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import { statefulSlots } from "../../swarm/volumes/stateful-slots.ts";
 import { json } from "../http/reply.ts";
@@ -19,7 +18,7 @@ export function slotRoutes(api: SwarmApi): ApiRoute[] {
       const services = name === "" ? control.services() : [findService(control, name)];
       const old = query.bool("oldCopies") ? await api.oldCopies?.(NODE_TIMEOUT_MS) : undefined;
       const list: StatefulSlotList = {
-        slots: statefulSlots(control, services, old?.copies ?? [], systemClock.now()),
+        slots: statefulSlots(control, services, old?.copies ?? []),
         unreachable: old?.unreachable ?? [],
       };
       return json(list);

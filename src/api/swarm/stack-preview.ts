@@ -33,7 +33,7 @@ export function stackPreviewRoutes(api: SwarmApi): ApiRoute[] {
       const service = control.named("service", body.Name);
       const changed = { ...(service ?? create(ServiceSchema)), spec: serviceSpecToProto(body) };
       return json({
-        warnings: dataWarnings({ ...(service && { service }), cluster: control.cluster() }, changed, control),
+        warnings: dataWarnings({ ...(service && { service }), pins: control.pins() }, changed, control),
       });
     }),
     // Whether a secret's spec has other content than the stored one.

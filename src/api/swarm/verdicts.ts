@@ -3,6 +3,7 @@ import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { notFound } from "../../base/errors.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { serviceStates } from "../../diagnostics/health/swarm-findings.ts";
+import { volumeRecordsOf } from "../../diagnostics/rows/service-data.ts";
 import type { VerdictList } from "../../diagnostics/rows/types.ts";
 import { durationMs } from "../../swarm/manager/defaults.ts";
 import { specVersionKey } from "../../swarm/manager/orchestrator/rollouts/version.ts";
@@ -26,7 +27,7 @@ export function listVerdicts(control: ControlApi, name: string, now: number): Ve
   const services = name === "" ? [] : control.services().filter(isNamed);
   if (services.length === 0) throw notFound(`no stack or service is named ${name}`);
   services.sort((first, second) => (nameOf(first) < nameOf(second) ? -1 : 1));
-  const states = serviceStates(control, control.cluster(), now, services);
+  const states = serviceStates(control, volumeRecordsOf(control), now, services);
   return {
     services: states.map(({ id, name, verdict, stopped }, index) => {
       const service = services[index];

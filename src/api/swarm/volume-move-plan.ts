@@ -32,7 +32,6 @@ interface MoveRequest {
   readonly service: Service;
   readonly slot: bigint;
   readonly target: Node | undefined;
-  readonly withUnpinned: boolean;
   readonly discardNested: boolean;
 }
 
@@ -114,7 +113,7 @@ async function checkStart(nodes: MoveNodes, node: Node, { restarts, volumes }: S
 async function checkSourceFiles(control: ControlApi, nodes: MoveNodes, plan: StoredMovePlan): Promise<MoveRefusal[]> {
   const source = control.node(plan.sourceNodeId);
   if (!canCheck(source)) return [];
-  const check = checkBeforeCopy(plan.volumes, source.id, control.cluster().volumePins, control.services());
+  const check = checkBeforeCopy(plan.volumes, source.id, control.pins(), control.services());
   try {
     return (await missingFileProblems(nodes.caller(source.id), source, check)).map((problem) => refusal(problem));
   } catch (error) {
@@ -150,9 +149,9 @@ function candidates(control: ControlApi, sourceNodeId: string): Node[] {
 export async function previewMove(
   control: ControlApi,
   nodes: MoveNodes,
-  { service, slot, target, withUnpinned, discardNested }: MoveRequest,
+  { service, slot, target, discardNested }: MoveRequest,
 ): Promise<VolumeMovePlan> {
-  const planFor = (nodeId: string) => control.previewVolumeMove(service.id, slot, nodeId, withUnpinned);
+  const planFor = (nodeId: string) => control.previewVolumeMove(service.id, slot, nodeId);
   const general = planFor("");
   const { sourceNodeId, volumes } = general;
   const source = await inspect(nodes, control.node(sourceNodeId), volumes, true, (survey, name) =>

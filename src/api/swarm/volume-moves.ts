@@ -5,8 +5,9 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { conflict, invalid, notFound } from "../../base/errors.ts";
 import { swarmId } from "../../base/id.ts";
 import { parseDuration } from "../../base/time/duration.ts";
+import { stays } from "../../swarm/manager/data/pins/pinned.ts";
 import { newTask } from "../../swarm/manager/orchestrator/tasks/task.ts";
-import { pinnedSources, placeOfPin, stays } from "../../swarm/manager/data/pins/pins.ts";
+import { pinnedSources, placeOfPin } from "../../swarm/manager/data/pins/pins.ts";
 import { hasJob, isMove } from "../../swarm/manager/data/moves/record.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
@@ -29,7 +30,6 @@ function subjectOf(control: ControlApi, request: ApiRequest<"id">) {
     service: findService(control, request.params.id),
     slot,
     target: node ? findNode(control, node) : undefined,
-    withUnpinned: request.query.bool("unpinned"),
     discardNested: request.query.bool("discardNested"),
   };
 }
@@ -52,7 +52,7 @@ function viewOf(control: ControlApi, id: string) {
 
 /** Lists the pinned slots of existing services. Pins of mounts that a service no longer has are left out. */
 function pinnedSlots(control: ControlApi): PinnedSlotView[] {
-  const confirmed = control.cluster().volumePins.filter(({ provisional, nodeId }) => !provisional && nodeId !== "");
+  const confirmed = control.pins().filter(({ provisional, nodeId }) => !provisional && nodeId !== "");
   return [...Map.groupBy(confirmed, placeOfPin).values()].flatMap((pins) => {
     const [pin] = pins;
     const service = pin && control.named("service", pin.serviceName);
@@ -78,8 +78,7 @@ function drainVolumes(control: ControlApi, ref: string): DrainVolumes {
   const pinned = pinnedSlots(control)
     .filter(({ nodeId }) => nodeId === node.id)
     .map(({ service, serviceId, slot }) => ({ service, serviceId, slot, pinned: true }));
-  const { slots, left } = control.unpinnedDrainVolumes(node);
-  return { slots: [...pinned, ...slots], left };
+  return { slots: pinned, left: control.unpinnedData(node) };
 }
 
 export function volumeMoveRoutes(api: SwarmApi): ApiRoute[] {
@@ -100,8 +99,8 @@ export function volumeMoveRoutes(api: SwarmApi): ApiRoute[] {
       optionsOf(request);
       return json(await preview(control, subject));
     }),
-    // Starts a move of a slot's volumes, or refuses it with status 409. `unpinned` allows services with one replica and
-    // no pin. `discardNested` accepts the loss of nested anonymous volumes.
+    // Starts a move of a slot's volumes, or refuses it with status 409. `discardNested` accepts the loss of nested
+    // anonymous volumes.
     swarmRoute("POST", "/skein/v1/services/:id/move", async (request) => {
       const control = controlOf(api);
       const subject = subjectOf(control, request);
@@ -110,14 +109,13 @@ export function volumeMoveRoutes(api: SwarmApi): ApiRoute[] {
       if (refusals.length > 0) throw conflict(refusalText(refusals));
       const totalBytes = BigInt(volumes.reduce((sum, { bytes = 0 }) => sum + bytes, 0));
       const id = swarmId();
-      const { service, slot, withUnpinned, discardNested } = subject;
+      const { service, slot, discardNested } = subject;
       const move = {
         id,
         serviceId: service.id,
         slot,
         targetNodeId: toId,
         totalBytes,
-        withUnpinned,
         discardNested,
         ...options,
       };

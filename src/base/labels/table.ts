@@ -220,12 +220,11 @@ export const labelTable = {
     value: ["false", "true"],
     change: "at once",
     underDocker: "would move its tasks away from their volumes",
-    help: "Whether each slot is pinned to the node that has its local volumes. `skein service pin` does the same without a label.",
+    help: "Overrides the default, which pins a service to the nodes of its plain local volumes. `skein service pin` and `unpin` override the label.",
     page: "stateful.md",
     meanings: {
-      true: "Each task stays on the node that has its volumes, and waits if that node is unavailable.",
-      false:
-        "Tasks may move to another node, without their local volumes, unless skein service pin was run. skein doctor does not advise a pin.",
+      true: "Each task stays on the node that has its volumes and bind mounts, and waits if that node is unavailable.",
+      false: "Tasks may start on another node, without their local volumes, as suits a cache.",
     },
   },
   "skein.placement.writers": {
@@ -235,8 +234,10 @@ export const labelTable = {
     help: "Whether several tasks may safely write to a pinned volume at once. `skein service pin --multiple-writers` says so without a label.",
     page: "stateful.md",
     meanings: {
-      single: "If the service is pinned, it updates stop-first, and does not start beside an identical service.",
-      multiple: "Several tasks may write to its pinned volumes at once, also in a start-first update.",
+      single:
+        "If the service is pinned, it updates stop-first, and waits for another service that writes there with its program.",
+      multiple:
+        "Several tasks may write to its pinned volumes at once, also in a start-first update. New replicas share the first one's.",
     },
   },
   "skein.policy.[PORT.]from": {
@@ -307,10 +308,10 @@ export const labelTable = {
     scopes: ["service"],
     value: ["separate", "shared"],
     change: "new tasks",
-    help: "Whether the new replicas of a pinned service join the first one's local volumes. `skein deploy` sets it.",
-    page: "reference/compose.md",
+    help: "Whether the new replicas of a pinned service join the first one's local volumes. `skein deploy` sets `shared`.",
+    page: "stateful.md",
     meanings: {
-      separate: "A new replica may start on another node, where a volume of the same name has other files.",
+      separate: "Each replica has its own volumes on its own node, as the members of a cluster do.",
       shared: "A new replica starts on the node where the first one has its volumes.",
     },
   },
@@ -399,6 +400,14 @@ export const labelTable = {
       refuse: "The job fails if a task that it would restart has files in a nested anonymous volume.",
       discard: "The job restarts such a task, which loses the files in its nested anonymous volumes.",
     },
+  },
+  "skein.volume.peers": {
+    scopes: ["service"],
+    value: "services",
+    change: "at once",
+    help: "The services of the same file that share volumes with this one. They do not wait for each other. `skein deploy` sets it.",
+    page: "reference/volumes.md",
+    meanings: { "*": "It may write to its volumes at the same time as {list}." },
   },
   "skein.volume.timeout": {
     scopes: ["service"],

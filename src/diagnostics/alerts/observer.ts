@@ -14,6 +14,7 @@ import { gossipDeadText } from "../health/host-problems.ts";
 import { monitoredProblems } from "../doctor/listeners.ts";
 import { serviceStates } from "../health/swarm-findings.ts";
 import type { HostProblem } from "../health/types.ts";
+import { volumeRecordsOf } from "../rows/service-data.ts";
 import { sightingsOf } from "./sightings.ts";
 import type { AlertInputs } from "./tracker.ts";
 
@@ -56,7 +57,7 @@ export function alertObserver(ctx: EngineContext): (control: ControlApi) => Prom
       hostFindings(subjectOf(node), (answers.get(node.id) ?? []).filter(isRelevant).slice(0, MAX_PROBLEMS_PER_NODE)),
     );
     const now = clock.now();
-    const services = serviceStates(control, control.cluster(), now);
+    const services = serviceStates(control, volumeRecordsOf(control), now);
     const findings = distinctFindings([...ofNodes, ...currentFindings(ctx, [], services, control)]);
     return {
       findings,

@@ -142,7 +142,7 @@ function swarmFacts(control: ControlApi): SwarmFacts {
     tasks: control.tasks(),
     networks: control.networks(),
     moves: control.cluster().volumeMoves,
-    pins: control.cluster().volumePins,
+    pins: control.pins(),
     schemaVersion: control.cluster().schemaVersion,
     undeliveredAlerts: alertFindings(control),
     rootExpiresAt: validity(control.cluster().rootCa?.caCert)?.notAfter,

@@ -68,11 +68,7 @@ function trackedState({ checked, swarm, manager, at }: DoctorFacts): { tracked: 
     networks: () => [...swarm.networks],
     cluster: () => swarm,
   };
-  const services = serviceStates(
-    snapshot,
-    { volumeMoves: [...(swarm.moves ?? [])], volumePins: [...(swarm.pins ?? [])] },
-    at,
-  );
+  const services = serviceStates(snapshot, { moves: swarm.moves ?? [], pins: swarm.pins ?? [] }, at);
   const tracked = [
     ...own,
     ...swarmFindings(snapshot, services),

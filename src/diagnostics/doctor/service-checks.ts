@@ -3,7 +3,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatHostPort } from "../../base/net/host-port.ts";
 import { count, shown } from "../../base/text.ts";
-import { stays } from "../../swarm/manager/data/pins/pins.ts";
+import { stays, isPinTurnedOff } from "../../swarm/manager/data/pins/pinned.ts";
 import { storageName, storageOf } from "../../swarm/volumes/storage.ts";
 import { withComposeRemedy } from "../health/compose-remedies.ts";
 import { finding, type FindingSubject, aboutService } from "../health/findings.ts";
@@ -124,7 +124,7 @@ export function checkVolumes({ swarm, checked }: DoctorFacts): CheckOutcome {
   const byService = Map.groupBy(stateful, ({ serviceId }) => serviceId);
   const findings = swarm.services.flatMap((service) => {
     // The user has declared that the volumes may be left behind.
-    if (service.spec?.annotations?.labels["skein.placement.stay"] === "false" && !stays(service)) return [];
+    if (isPinTurnedOff(service)) return [];
     const tasks = byService.get(service.id) ?? [];
     const subject = aboutService(service.id, nameOf(service));
     const moved = tasks

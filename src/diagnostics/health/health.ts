@@ -6,6 +6,7 @@ import { httpsStatus } from "../../swarm/https/status.ts";
 import { isLost } from "../../swarm/manager/tasks.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { ServiceState } from "../rows/rows.ts";
+import { volumeRecordsOf } from "../rows/service-data.ts";
 import { alertFindings } from "./alert-findings.ts";
 import { blockedPathFindings, ownSubject } from "./blocked-paths.ts";
 import { copyFindings } from "./copy-findings.ts";
@@ -35,8 +36,10 @@ export function currentFindings(
       own.filter(({ text }) => !down.has(text)),
     ),
     ...blockedPathFindings(ctx),
-    ...(control ? swarmFindings(control, services ?? serviceStates(control, control.cluster(), ctx.clock.now())) : []),
-    ...(control ? copyFindings(control.nodes(), control.cluster().volumePins) : []),
+    ...(control
+      ? swarmFindings(control, services ?? serviceStates(control, volumeRecordsOf(control), ctx.clock.now()))
+      : []),
+    ...(control ? copyFindings(control.nodes(), control.pins()) : []),
     ...(control ? alertFindings(control) : []),
     ...(control ? httpsFindings(httpsStatus(control, ctx.clock.now())) : []),
     ...storeFindings(control?.warnings() ?? []),

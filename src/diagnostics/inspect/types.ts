@@ -190,7 +190,7 @@ export interface LogRow {
 export interface ServicePinView {
   readonly service: string;
   /** What pins the service; empty if it is not pinned. */
-  readonly pinnedBy: readonly ("command" | "label")[];
+  readonly pinnedBy: readonly ("command" | "label" | "default")[];
   readonly pins: ReleaseView["released"];
   /** Set if several writers were declared safe, by the command or the label. */
   readonly multipleWriters?: boolean;

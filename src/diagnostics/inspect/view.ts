@@ -9,6 +9,7 @@ import type { EngineContext } from "../../engine/context.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import { statefulSlots } from "../../swarm/volumes/stateful-slots.ts";
 import { VERSION } from "../../engine/version.ts";
+import { volumeRecordsOf } from "../rows/service-data.ts";
 import { hostnames, nodeRows, taskRows } from "./swarm.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView, Views } from "./types.ts";
 import { hostProblems } from "../health/host-problems.ts";
@@ -119,7 +120,7 @@ export function createViews(ctx: EngineContext): Views {
       const problems = [...own, ...drift];
       const notes = problems.flatMap(({ level, text }) => (level === "info" ? text : []));
       const manager = control();
-      const services = manager && serviceStates(manager, manager.cluster(), ctx.clock.now());
+      const services = manager && serviceStates(manager, volumeRecordsOf(manager), ctx.clock.now());
       const findings = currentFindings(ctx, own, services);
       const warnings = [...findings.map(warningOf), ...notes];
       return { ...status, ...(services && { services: countServices(services) }), findings, warnings, problems };
@@ -160,7 +161,7 @@ export function createViews(ctx: EngineContext): Views {
       const stored = manager?.service(found.id);
       return {
         ...withHosts(found),
-        ...(manager && stored && { slots: statefulSlots(manager, [stored], [], ctx.clock.now()) }),
+        ...(manager && stored && { slots: statefulSlots(manager, [stored], []) }),
       };
     },
 

@@ -106,7 +106,7 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
   const { RunningTasks: running = 0, DesiredTasks: wanted = 0, CompletedTasks = 0 } = counts ?? {};
   const mode = modes[service.spec?.mode.case ?? "replicated"];
   const job = isJob(service)
-    ? jobView(service, { tasks, nodes: lookups.nodes(), moves: lookups.volumes().volumeMoves })
+    ? jobView(service, { tasks, nodes: lookups.nodes(), moves: lookups.volumes().moves })
     : undefined;
   const data = serviceData(service, tasks, lookups);
   const troubled = troubledTasks(service, tasks);

@@ -2,19 +2,25 @@
  * Computes the fields of a service's row that concern its stored data: whether the service is pinned to the nodes that
  * have its volumes, and whether a slot cannot start or be updated because of such a node. Pure.
  */
-import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { dataWait, excludedData, mountedPins, type PinInputs } from "../../swarm/manager/data/pins/excluded-data.ts";
-import { stays } from "../../swarm/manager/data/pins/pins.ts";
+import { stays } from "../../swarm/manager/data/pins/pinned.ts";
 import { isDesiredRunning, isJob, isLost, isRefused } from "../../swarm/manager/tasks.ts";
 import { isHeldPin } from "../../swarm/manager/data/moves/access-site.ts";
 import { isUnderWay } from "../../swarm/manager/data/moves/record.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
+import type { ControlApi } from "../../swarm/types.ts";
 import { ownsItsVolumes } from "../../swarm/volumes/stateful-slots.ts";
 import { anonymousPaths, isStateful } from "../../swarm/volumes/storage.ts";
 import type { DataWaitRow, ServiceRow } from "./types.ts";
 
-export type VolumeRecords = Pick<Cluster, "volumeMoves" | "volumePins">;
+export type VolumeRecords = { readonly moves: readonly VolumeMove[]; readonly pins: readonly VolumePin[] };
+
+export const volumeRecordsOf = (control: Pick<ControlApi, "cluster" | "pins">): VolumeRecords => ({
+  moves: control.cluster().volumeMoves,
+  pins: control.pins(),
+});
 
 export function serviceData(
   service: Service,
@@ -25,7 +31,8 @@ export function serviceData(
     const hasState = tasks.some((task) => isDesiredRunning(task) && isStateful(task)) && ownsItsVolumes(service);
     return hasState ? { data: "unpinned" } : {};
   }
-  const world = { service, cluster: lookups.volumes(), node: lookups.node };
+  const { moves, pins } = lookups.volumes();
+  const world = { service, moves, pins: () => pins, node: lookups.node };
   const waits = isJob(service) ? [] : tasks.filter(isDesiredRunning).flatMap((task) => waitOf(task, world) ?? []);
   // A slot that is down matters more than one whose update waits.
   const [first] = waits.sort((a, b) => Number(a.cause === "update") - Number(b.cause === "update") || a.slot - b.slot);
@@ -34,13 +41,13 @@ export function serviceData(
 }
 
 /** Explains why a pinned task cannot be scheduled or updated, if the location of its data is the reason. */
-function waitOf(task: Task, world: PinInputs & { readonly cluster: VolumeRecords }): DataWaitRow | undefined {
+function waitOf(task: Task, world: PinInputs & Pick<VolumeRecords, "moves">): DataWaitRow | undefined {
   const slot = Number(task.slot);
   const waiting = dataWait(task, world);
   if (!isRefused(task)) return waiting && { slot, node: nodeNameOf(waiting.node), cause: "update" };
   for (const pin of mountedPins(task.slot, world)) {
     // Do not report a volume that is being moved, because the operator has already acted.
-    const isMoving = world.cluster.volumeMoves.some((move) => isUnderWay(move) && move.volumes.includes(pin.source));
+    const isMoving = world.moves.some((move) => isUnderWay(move) && move.volumes.includes(pin.source));
     if (pin.provisional || isMoving) continue;
     const node = world.node(pin.nodeId);
     const place = { slot, node: nodeNameOf(node) || pin.hostname };

@@ -17,14 +17,21 @@ import {
   isUpdateWaiting,
 } from "../../swarm/manager/orchestrator/updates/update-status.ts";
 import { failedAttempt, lackOfRoom, trialWait } from "../../swarm/manager/orchestrator/slots/wait-texts.ts";
-import { exitReason, isDesiredRunning, isLost, isOver, isRefused, stateOf } from "../../swarm/manager/tasks.ts";
+import {
+  exitReason,
+  isDesiredRunning,
+  isLost,
+  isOver,
+  isRefused,
+  stateOf,
+  runTimeMs,
+} from "../../swarm/manager/tasks.ts";
 import { hasWaitingText } from "../../swarm/specs/start-order.ts";
 import { failingCheckOf } from "../../swarm/status/service-status.ts";
 import { familiarImage, taskImage } from "./image-name.ts";
 import type { JobView, ServiceVerdict, VerdictCause } from "./types.ts";
 import { causeTexts } from "./verdict-text.ts";
 import { storedRollout, trialMs } from "../../swarm/manager/orchestrator/rollouts/record.ts";
-import { runTimeMs } from "../../swarm/manager/data/placement/predecessor.ts";
 
 /** Extra time for the leader to mark an update as completed after its monitor period has ended. */
 const COMPLETION_MS = 1_000;

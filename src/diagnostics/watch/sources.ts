@@ -1,10 +1,12 @@
 /** Defines the rows of each watch topic, and which of them a change affects. */
 import { invalid, notFound } from "../../base/errors.ts";
+import { stays } from "../../swarm/manager/data/pins/pinned.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { blockedPathsByNode } from "../health/blocked-paths.ts";
 import { taskIdOf } from "../../engine/swarm/container.ts";
 import { parseRfc3339 } from "../../engine/time.ts";
+import { volumeRecordsOf } from "../rows/service-data.ts";
 import { type TaskIndex, type ControlChange, isTask } from "./task-index.ts";
 import { placementSource } from "./placement.ts";
 import type { RowSource } from "./row-source.ts";
@@ -14,7 +16,6 @@ import type { RowCache } from "./row-cache.ts";
 import { trafficSource } from "./traffic.ts";
 import type { ContainerRow } from "./types.ts";
 import { usageSource } from "./usage.ts";
-import { stays } from "../../swarm/manager/data/pins/pins.ts";
 
 /** The swarm state that is available on a manager. */
 export interface Swarm {
@@ -40,7 +41,7 @@ function lookupsOf({ control }: Swarm, now: number): SwarmRows {
     node: (id) => control.node(id),
     network: (id) => control.network(id),
     nodes: () => control.nodes(),
-    volumes: () => control.cluster(),
+    volumes: () => volumeRecordsOf(control),
     now,
   };
 }
@@ -58,7 +59,8 @@ function services(swarm: Swarm, now: () => number): RowSource {
       const { object } = change;
       if (object.$typeName === `${TYPE}Service`) return [object.id];
       if (isTask(object)) return [object.serviceId];
-      // The cluster object holds the volume moves and pins. A job's run ends when its volumes are committed, and
+      if (object.$typeName === `${TYPE}PinRecord`) return pinned();
+      // The cluster object holds the volume moves. A job's run ends when its volumes are committed, and
       // whether a pinned slot waits depends on its pins and their nodes.
       if (change.old?.$typeName === `${TYPE}Cluster`)
         return [...change.old.volumeMoves.map(({ serviceId }) => serviceId), ...pinned()];

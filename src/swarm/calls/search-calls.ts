@@ -10,6 +10,8 @@ const foundVolume = z.object({
   /** The data ID that this swarm or an earlier one has given the volume. It is empty if the volume has none. */
   dataId: z.string(),
   generation: z.number(),
+  /** The volume has options or another driver, so it may be shared storage. */
+  hasOptions: z.boolean().optional(),
   /**
    * A summary of the volume's files, absent if the volume is empty or cannot be used. `isPartial` means that the node
    * ran out of time before it had examined every file.

@@ -17,7 +17,6 @@ import { Reaper } from "./orchestrator/reaper.ts";
 import { Forecaster } from "./scheduler/forecast.ts";
 import { Scheduler } from "./scheduler/scheduler.ts";
 import type { NodeCallers } from "../volumes/volume-search.ts";
-import { watchTwinPairs } from "./data/writers/twin-pairs.ts";
 import { watchHeldTasks } from "./data/writers/held-tasks.ts";
 import { watchHostnames } from "./data/pins/host-names.ts";
 import { LateAnswers } from "./data/placement/late-answers.ts";
@@ -62,7 +61,6 @@ export function startControlLoops(
     new RestoreReconciler(store, clock, log),
     collectOneOffs(store, clock, log),
     watchHeldTasks(store, clock, log),
-    watchTwinPairs(store, clock, log),
     watchHostnames(store, clock, log),
     ...(callers ? [new LateAnswers(store, clock, log, callers)] : []),
   ];

@@ -16,7 +16,8 @@ import type { Clock } from "../../base/time/clock.ts";
 import { nameOf } from "../status/names.ts";
 import type { Reader } from "../store/memory.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../types.ts";
-import { pinsAfterUpdate } from "./data/pins/changes.ts";
+import { pinsAfterUpdate } from "./data/pins/in-place.ts";
+import { stays, needsSingleWriter } from "./data/pins/pinned.ts";
 import { tasksToEvict } from "./orchestrator/enforcer.ts";
 import { canPrefetch, fetchesFirst, imageKeyOf } from "./orchestrator/fetching/fetch-rules.ts";
 import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./orchestrator/fetching/room.ts";
@@ -33,9 +34,7 @@ import { moveWarning } from "./data/placement/predecessor.ts";
 import { FilterPipeline } from "./scheduler/filters.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
 import { PinnedPlacer } from "./data/placement/placer.ts";
-import { stays } from "./data/pins/pins.ts";
 import { book, type Placed } from "./scheduler/place.ts";
-import { needsSingleWriter } from "./data/writers/writers.ts";
 import { isDesiredRunning, isGlobal, isJob, isOver, slotOf, stateOf } from "./tasks.ts";
 
 /** A planned task and the task that it replaces. */
@@ -69,7 +68,7 @@ export function previewService(service: Service, view: Reader, clock: Clock): Pr
   const pins = pinsAfterUpdate(view, before, service);
   const inputs = inputsOf(service, view, clock);
   // The same update may pin the service.
-  const plan = planOf({ ...inputs, cluster: inputs.cluster && { ...inputs.cluster, volumePins: [...pins] } });
+  const plan = planOf({ ...inputs, pins: () => pins });
   const placer = new PinnedPlacer(view, pins);
   const isUnchanged = plan.wishes.length === 0 && plan.gone.length === 0;
   const site = siteOf(service, view, isUnchanged ? new NodeSet() : NodeSet.of(view), placer, clock);
@@ -159,9 +158,7 @@ function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set(
   const tasks = view.tasksOfService(service.id);
   const stopOf = (task: Task) => (evicted.has(task) ? requestedStop(task, "eviction") : ownStop(task, world));
   const slots = (isJob(service) ? [] : readSlots(world)).map((slot) =>
-    isOccupied(slot) && evicted.has(slot.current)
-      ? readSlot(slotHistory(slot.place, slot.tasks, world.wall), world, stopOf)
-      : slot,
+    isOccupied(slot) && evicted.has(slot.current) ? readSlot(slotHistory(slot.place, slot.tasks), world, stopOf) : slot,
   );
   const steps = isJob(service) ? jobSteps(world) : slots.flatMap((slot) => slotSteps(slot, undefined, world));
   const leaving = steps.flatMap((step) => (step.do === "stop" && isDesiredRunning(step.task) ? step.task : []));

@@ -3,6 +3,7 @@ import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { StoreChange } from "../store/store.ts";
+import { timestampMs } from "./defaults.ts";
 
 export const stateOf = (task: Task): TaskState => task.status?.state ?? TaskState.NEW;
 
@@ -62,3 +63,29 @@ export const isToMove = ({ move }: Task): boolean => move !== undefined && move.
 
 /** Whether a move has created the task's replacement. */
 export const hasBegunMove = (task: Task): boolean => isToMove(task) && task.move?.begunAt !== undefined;
+
+/** Whether a task's process may have run, by its node's last report. */
+export function hasStarted(task: Task): boolean {
+  const { status } = task;
+  if (!status || status.state < TaskState.STARTING || status.state === TaskState.REJECTED) return false;
+  if (status.state <= TaskState.COMPLETE) return true;
+  // Docker's nodes report a failed start only through this error text.
+  if (status.err.startsWith("starting container failed")) return false;
+  if (status.startedAt || status.state === TaskState.FAILED) return true;
+  // Docker's nodes and older ones report only that there was a container.
+  return !status.mounts && Boolean(status.runtimeStatus.value?.containerId);
+}
+
+/** Whether the task ever reached RUNNING. A failed task retains the message of its last state, also on Docker. */
+export const wasRunning = (task: Task): boolean =>
+  hasStarted(task) && stateOf(task) !== TaskState.STARTING && task.status?.message !== "starting";
+
+export function runTimeMs(task: Task, wall: number): number {
+  const { startedAt, timestamp, appliedAt = timestamp } = task.status ?? {};
+  if (!isOver(task)) return wall - timestampMs(appliedAt);
+  if (startedAt) return timestampMs(timestamp) - timestampMs(startedAt);
+  return timestampMs(appliedAt) - timestampMs(task.meta?.createdAt);
+}
+
+export const isScaledToZero = ({ spec }: Service): boolean =>
+  spec?.mode.case === "replicated" && spec.mode.value.replicas === 0n;

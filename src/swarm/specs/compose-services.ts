@@ -10,3 +10,6 @@ export const isComposeTask = ({ serviceAnnotations }: Task): boolean => serviceA
 
 /** Completes an edit such as "add it to `ports`". */
 export const composeAdvice = (edit: string): string => `${edit} in the Compose file, and run \`skein deploy\``;
+
+/** Whether `skein deploy` has made up the name, to keep each replica's anonymous volume. */
+export const isDerivedVolumeName = (source: string): boolean => source.startsWith('{{if eq .Task.Slot "');

@@ -11,6 +11,8 @@ import {
   NetworkSchema,
   type Node,
   NodeSchema,
+  type PinRecord,
+  PinRecordSchema,
   type Secret,
   SecretSchema,
   type Service,
@@ -28,6 +30,7 @@ export interface ObjectTypes {
   task: Task;
   secret: Secret;
   config: Config;
+  pin: PinRecord;
 }
 
 export type ObjectKind = keyof ObjectTypes;
@@ -42,6 +45,7 @@ export const objectKinds = [
   "task",
   "secret",
   "config",
+  "pin",
 ] as const satisfies ObjectKind[];
 
 const schemas = {
@@ -52,6 +56,7 @@ const schemas = {
   task: TaskSchema,
   secret: SecretSchema,
   config: ConfigSchema,
+  pin: PinRecordSchema,
 } as const;
 
 /** True for the name of a kind. */
@@ -98,7 +103,7 @@ export function stamped<T extends AnyObject>(object: T, now: number, version: bi
 
 /** The name by which the object is indexed, lower case; undefined when it has none. */
 export function storedNameOf(kind: ObjectKind, object: AnyObject): string | undefined {
-  if (kind === "task") return undefined;
-  const spec = (object as Exclude<AnyObject, Task>).spec;
+  if (kind === "task" || kind === "pin") return undefined;
+  const spec = (object as Exclude<AnyObject, Task | PinRecord>).spec;
   return spec?.annotations?.name.toLowerCase() || undefined;
 }

@@ -4,10 +4,10 @@
  */
 import { posix } from "node:path";
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { stays } from "../manager/data/pins/pinned.ts";
 import { nextTaskOf } from "../manager/orchestrator/tasks/task.ts";
-import { stays } from "../manager/data/pins/pins.ts";
 import { isDesiredRunning } from "../manager/tasks.ts";
-import { composeAdvice, isComposeService } from "../specs/compose-services.ts";
+import { isComposeService } from "../specs/compose-services.ts";
 import { nameOf } from "../status/names.ts";
 import { anonymousPaths, hasSameHostPath, pinnableStorageOf, storageName, type TaskStorage } from "./storage.ts";
 
@@ -62,26 +62,13 @@ function creationWarnings(service: Service, slot: bigint, pins: readonly VolumeP
     .map((pin) => `the data of an earlier ${nameOf(service)}.${slot} stays behind in ${dataText(pin)}`);
 }
 
-/** Warns when a Compose service gains replicas before `skein deploy` has declared which volumes they share. */
-function scalingWarnings(before: Service, after: Service): string[] {
-  const replicas = ({ spec }: Service) => (spec?.mode.case === "replicated" ? spec.mode.value.replicas : 0n);
-  const isDeclared = after.spec?.annotations?.labels["skein.replica.volumes"] !== undefined;
-  if (!isComposeService(after) || isDeclared || replicas(before) > 1n || replicas(after) <= 1n) return [];
-  if (!slotStorage(after, 1n).some(({ isLocalVolume }) => isLocalVolume)) return [];
-  return [
-    `an earlier skein deploy created ${nameOf(after)}, so its new replicas share all volumes on the same node, and none ` +
-      `on another. For Compose's behaviour, scale it back, ${composeAdvice("set `scale`")}`,
-  ];
-}
-
 /** Returns the warnings for a change. `before` is undefined for a new service, and `pins` are all pins of the swarm. */
 export function leftDataWarnings(before: Service | undefined, after: Service, pins: readonly VolumePin[]): string[] {
   if (!stays(after) && !(before && stays(before))) return [];
   const own = pins.filter((pin) => pin.serviceName === nameOf(after) && !pin.provisional && pin.nodeId !== "");
-  const left = [...Map.groupBy(own, ({ slot }) => slot)].flatMap(([slot, slotPins]) =>
+  return [...Map.groupBy(own, ({ slot }) => slot)].flatMap(([slot, slotPins]) =>
     before ? updateWarnings(before, after, slot, slotPins) : creationWarnings(after, slot, slotPins),
   );
-  return before ? [...left, ...scalingWarnings(before, after)] : left;
 }
 
 /**

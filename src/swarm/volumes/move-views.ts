@@ -103,7 +103,7 @@ export interface NestedVolumeView {
 
 /** What `skein node drain --move-volumes` does with the data on a node. */
 export interface DrainVolumes {
-  /** The slots to move: the pinned ones, and those of other services with one replica. */
+  /** The slots to move, which are all pinned. */
   readonly slots: readonly {
     readonly service: string;
     readonly serviceId: string;

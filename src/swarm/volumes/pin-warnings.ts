@@ -2,7 +2,7 @@
  * The warnings that a client gets when a service becomes pinned to the nodes of its data, stops being pinned, or has
  * placement constraints that exclude those nodes.
  */
-import type { Cluster, Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   dataWait,
   excludedData,
@@ -10,14 +10,13 @@ import {
   mountedPins,
   type PinInputs,
 } from "../manager/data/pins/excluded-data.ts";
-import { canBePinned, pinnedBy, stays } from "../manager/data/pins/pins.ts";
-import { isDesiredRunning } from "../manager/tasks.ts";
+import { canBePinned, pinnedBy, stays, isPinTurnedOff } from "../manager/data/pins/pinned.ts";
+import { isDesiredRunning, hasStarted } from "../manager/tasks.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { isBindPath, storageName } from "./storage.ts";
 import { anonymousDataWarnings, leftDataWarnings } from "./left-data.ts";
 import { KnownCopies } from "./copies.ts";
-import { hasStarted } from "../manager/data/placement/predecessor.ts";
 
 /** The number of warnings is limited, because a service may have thousands of slots. */
 const MAX_WARNINGS = 10;
@@ -25,7 +24,7 @@ const MAX_WARNINGS = 10;
 /** The state before a change. There is no service before its creation. */
 interface Before {
   readonly service?: Service;
-  readonly cluster: Cluster;
+  readonly pins: readonly VolumePin[];
 }
 
 const withoutPin = (name: string): string =>
@@ -40,18 +39,18 @@ export function lostPinWarning(before: Service, after: Service): string | undefi
 /** Returns the pins of all the service's slots, for the storage that the service currently mounts. */
 export function pinsOfService(world: PinInputs): VolumePin[] {
   const name = nameOf(world.service);
-  const slots = new Set(world.cluster?.volumePins.flatMap((pin) => (pin.serviceName === name ? pin.slot : [])));
+  const slots = new Set(world.pins().flatMap((pin) => (pin.serviceName === name ? pin.slot : [])));
   return [...slots].sort((a, b) => Number(a - b)).flatMap((slot) => mountedPins(slot, world));
 }
 
 /** Returns all warnings about the service's data. Call it after the change that resulted in `service`. */
 export function dataWarnings(before: Before, service: Service, control: ControlApi): string[] {
-  const world: PinInputs = { service, cluster: control.cluster(), node: (id) => control.node(id) };
+  const world: PinInputs = { service, pins: () => control.pins(), node: (id) => control.node(id) };
   const name = nameOf(service);
-  const left = leftDataWarnings(before.service, service, control.cluster().volumePins);
+  const left = leftDataWarnings(before.service, service, control.pins());
   if (!stays(service)) {
     if (before.service) return [lostPinWarning(before.service, service) ?? [], left.slice(0, MAX_WARNINGS)].flat();
-    const wasPinned = canBePinned(service) && pinsOfService(world).length > 0;
+    const wasPinned = canBePinned(service) && !isPinTurnedOff(service) && pinsOfService(world).length > 0;
     return wasPinned ? [`service ${name} is not pinned, unlike an earlier one of its name, ${withoutPin(name)}`] : [];
   }
   const isNew = before.service && !stays(before.service);
@@ -98,15 +97,15 @@ function exclusions(world: PinInputs, control: ControlApi): string[] {
 function otherCopies(before: Before, world: PinInputs, control: ControlApi): string[] {
   const pins = pinsOfService(world);
   const tasks = tasksBySlot(world.service, control);
-  const known = new KnownCopies(control.nodes(), control.cluster().volumePins);
+  const known = new KnownCopies(control.nodes(), control.pins());
   // Replicas on several nodes each have a volume of the same name.
   const inUse = new Set(pins.map(({ nodeId, source }) => `${nodeId} ${source}`));
   return pins.flatMap(({ serviceName, slot, source, hostname, provisional }) => {
     const own = tasks.get(slot) ?? [];
-    const pinnedEarlier = mountedPins(slot, { ...world, cluster: before.cluster }).filter(
+    const pinnedEarlier = mountedPins(slot, { ...world, pins: () => before.pins }).filter(
       (pin) => pin.source === source && !pin.provisional,
     );
-    const usedEarlier = own.flatMap(({ dataLocation }) => (dataLocation?.sources.includes(source) ? dataLocation : []));
+    const usedEarlier = own.flatMap(({ predecessor }) => (predecessor?.sources.includes(source) ? predecessor : []));
     const nodeIds = new Set([
       ...[...pinnedEarlier, ...usedEarlier].map(({ nodeId }) => nodeId),
       ...known.named(source).map(({ node }) => node.id),

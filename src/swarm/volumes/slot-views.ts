@@ -37,7 +37,7 @@ export interface StatefulSlotView {
   /** Absent for a pinned slot that was scaled away. `message` says why the task waits or has failed. */
   readonly task?: { readonly id: string; readonly state: string; readonly message: string };
   /** Empty if the service is not pinned. */
-  readonly pinnedBy: readonly ("command" | "label")[];
+  readonly pinnedBy: readonly ("command" | "label" | "default")[];
   readonly volumes: readonly SlotVolumeView[];
 }
 

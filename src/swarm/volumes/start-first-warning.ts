@@ -5,11 +5,11 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
+import { needsSingleWriter } from "../manager/data/pins/pinned.ts";
 import { isDirty } from "../manager/orchestrator/tasks/task.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../manager/tasks.ts";
 import { storageName, storageOf } from "./storage.ts";
 import type { ControlApi } from "../types.ts";
-import { needsSingleWriter } from "../manager/data/writers/writers.ts";
 
 /** `service` is the service before the update. An update that replaces no task gets no warning. */
 export function startFirstWarnings(

@@ -2,12 +2,13 @@
  * Builds the rows that `skein service ls` and the console show for stateful services: one for each slot (replica), with
  * its volumes and their nodes, pins and old copies.
  */
-import type { DataLocation, Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { pinnedBy, stays, coveredStorage } from "../manager/data/pins/pinned.ts";
+import { lastServed } from "../manager/data/placement/predecessor.ts";
 import { byAge, nextTaskOf } from "../manager/orchestrator/tasks/task.ts";
-import { dataLocationOf, hasStarted } from "../manager/data/placement/predecessor.ts";
-import { boundBy, pinnedBy, pinnedSources, stays } from "../manager/data/pins/pins.ts";
+import { boundBy } from "../manager/data/pins/pins.ts";
 import { isDesiredRunning, isDrained, isGlobal, isLost, stateOf } from "../manager/tasks.ts";
 import { isHeldPin } from "../manager/data/moves/access-site.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../status/names.ts";
@@ -27,11 +28,10 @@ import {
 } from "./storage.ts";
 import type { OldCopyList } from "./transfers.ts";
 
-type Swarm = Pick<ControlApi, "cluster" | "node" | "nodes" | "tasks">;
+type Swarm = Pick<ControlApi, "pins" | "node" | "nodes" | "tasks">;
 
 interface Indexes {
   readonly swarm: Swarm;
-  readonly wall: number;
   readonly pinsBySource: ReadonlyMap<string, VolumePin[]>;
   readonly copies: KnownCopies;
   readonly oldCopiesByVolume: ReadonlyMap<string, OldCopyList["copies"]>;
@@ -50,12 +50,10 @@ export function statefulSlots(
   swarm: Swarm,
   services: readonly Service[],
   oldCopies: OldCopyList["copies"],
-  wall: number,
 ): StatefulSlotView[] {
-  const pins = swarm.cluster().volumePins.filter(({ provisional }) => !provisional);
+  const pins = swarm.pins().filter(({ provisional }) => !provisional);
   const indexes: Indexes = {
     swarm,
-    wall,
     pinsBySource: Map.groupBy(pins, ({ source }) => source),
     copies: new KnownCopies(swarm.nodes(), pins),
     oldCopiesByVolume: Map.groupBy(oldCopies, ({ volume }) => volume),
@@ -97,13 +95,12 @@ function slotView(stored: StoredSlot, indexes: Indexes): StatefulSlotView | unde
   if (mountsOf(task).length === 0 && anonymous.length === 0) return undefined;
   // Only a node that has prepared a task knows which bind mounts are sockets.
   const model = { ...task, nodeId: "", status: tasks.findLast(({ status }) => status?.mounts)?.status };
-  const pinnable = stays(service) ? pinnedSources(model) : [];
-  const location = dataLocationOf(tasks, indexes.wall);
+  const pinnable = coveredStorage(model, service).map(({ source }) => source);
   const state = storageOf(model).filter(({ source, writable }) => writable || pinnable.includes(source));
   const volumes = [...new Map(state.map((storage) => [storage.source, storage])).values()].map((storage) => {
     const isPinnable = pinnable.includes(storage.source);
     const pin = isPinnable ? pinOf(stored, model, storage.source, indexes) : undefined;
-    const where = pin ? pin.nodeId || pin.releasedFrom || undefined : lastUsedOn(task, storage.source, location);
+    const where = pin ? pin.nodeId || pin.releasedFrom || undefined : lastUsedOn(tasks, storage.source);
     return { ...volumeView(task, storage, where, pin, indexes), pin: pinState(pin, isPinnable) };
   });
   volumes.push(...anonymous);
@@ -149,9 +146,11 @@ function pinOf(
   return shared.every(({ nodeId }) => nodeId === shared[0]?.nodeId) ? shared[0] : undefined;
 }
 
-function lastUsedOn(task: Task, source: string, location: DataLocation | undefined): string | undefined {
-  if (stateOf(task) !== TaskState.RUNNING && location?.sources.includes(source)) return location.nodeId;
-  return hasStarted(task) ? task.nodeId : undefined;
+function lastUsedOn(tasks: readonly Task[], source: string): string | undefined {
+  const served = lastServed(tasks);
+  return served && storageOf({ ...served.task, nodeId: "" }).some((own) => own.source === source)
+    ? served.nodeId
+    : undefined;
 }
 
 function pinState(pin: VolumePin | undefined, isPinnable: boolean): SlotVolumeView["pin"] {

@@ -122,11 +122,12 @@ export const nodeStorageOf = (task: Task): TaskStorage[] =>
  * The storage that `skein.placement.stay` pins. It includes plugin volumes, because they may be on the node's disks
  * whatever scope the plugin reports.
  */
-export const pinnableStorageOf = (task: Task): TaskStorage[] =>
+export const pinnableStorageOf = memoize((task: Task): TaskStorage[] =>
   storageOf({ ...task, nodeId: "" }).filter(
     ({ mount, source, writable, isLocalVolume }) =>
       isLocalVolume || isPluginVolume(mount) || (writable && isBindPath(source)),
-  );
+  ),
+);
 
 export const isPluginVolume = ({ type, volumeOptions }: Mount): boolean =>
   type === Mount_Type.VOLUME && !["", "local"].includes(volumeOptions?.driverConfig?.name ?? "");

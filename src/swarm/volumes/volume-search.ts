@@ -40,7 +40,7 @@ export interface CandidateCopy {
 export const searchedVolumes = (task: Task): TaskStorage[] =>
   nodeStorageOf(task).filter(({ isLocalVolume }) => isLocalVolume);
 
-const nameOnNode = (task: Task, { mount }: TaskStorage, node: Node): string =>
+export const volumeNameOnNode = (task: Task, { mount }: TaskStorage, node: Node): string =>
   expandedSource({ ...task, nodeId: node.id }, mount.source, node.description);
 
 export const isSearchable = (node: Node | undefined): boolean =>
@@ -75,7 +75,7 @@ export async function searchVolumes(
   let cancelTimer = clock.after(SEARCH_TIMEOUT_MS, endOrExtend);
   await inParallel(members, CONCURRENCY, async (node) => {
     if (!isSearchable(node)) return;
-    const names = distinct.map(({ task, storage }) => nameOnNode(task, storage, node));
+    const names = distinct.map(({ task, storage }) => volumeNameOnNode(task, storage, node));
     while (!signal.aborted && !found.has(node)) {
       try {
         const volumes = await orAbort(callers(node.id, signal)(findVolumesCall, { names }), signal);
@@ -112,7 +112,7 @@ export function candidateCopies(
   const among = (wanted: readonly TaskStorage[]) =>
     answers.flatMap(({ node, volumes: onNode }) => {
       const volumes = wanted.flatMap((storage) => {
-        const volume = onNode.get(nameOnNode(task, storage, node));
+        const volume = onNode.get(volumeNameOnNode(task, storage, node));
         return volume?.files && !isSuperseded(volume) && !isAccountedFor(storage.source, node, volume) ? volume : [];
       });
       return volumes.length > 0 ? { node, volumes } : [];

@@ -17,6 +17,7 @@ import { aboutHost, distinctFindings, finding } from "../../../src/diagnostics/h
 import { serviceStates, swarmFindings } from "../../../src/diagnostics/health/swarm-findings.ts";
 import type { Finding } from "../../../src/diagnostics/health/types.ts";
 import { taskImage } from "../../../src/diagnostics/rows/image-name.ts";
+import { volumeRecordsOf } from "../../../src/diagnostics/rows/service-data.ts";
 import { type AlertMessage, storedAlertState } from "../../../src/swarm/alert-records.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";
 import { seedRange } from "../../support/long-form.ts";
@@ -62,7 +63,7 @@ async function swarm(t: TestContext) {
       log: nullLogger,
       leader: () => (isLeader ? own : undefined),
       async observe() {
-        const services = serviceStates(control, control.cluster(), clock.now());
+        const services = serviceStates(control, volumeRecordsOf(control), clock.now());
         const findings = distinctFindings([...outside.hostFindings, ...swarmFindings(control, services)]);
         const reporters = new Map(outside.hostFindings.map((found) => [found.id, found.name]));
         const sightings = sightingsOf(findings, services, control, clock.now());
@@ -144,7 +145,7 @@ test("a few crashes while the database starts send nothing, although the finding
   await world.run(10 * MINUTE);
   const [found] = swarmFindings(
     world.control,
-    serviceStates(world.control, world.control.cluster(), world.clock.now()),
+    serviceStates(world.control, volumeRecordsOf(world.control), world.clock.now()),
   );
   assert.match(found?.what ?? "", /^failed \d+ times/);
   assert.deepEqual(world.messages(), []);
@@ -416,7 +417,8 @@ for (const [name, spec] of Object.entries(servers)) {
     const verdicts = () =>
       [web, script].map(
         (own) =>
-          serviceStates(control, control.cluster(), clock.now(), [control.service(own.id) ?? own])[0]?.verdict.state,
+          serviceStates(control, volumeRecordsOf(control), clock.now(), [control.service(own.id) ?? own])[0]?.verdict
+            .state,
       );
     await world.run(20 * MINUTE);
     for (const { id } of [...world.running(web.id), ...world.running(script.id)]) world.exit(id, 0);

@@ -14,6 +14,7 @@ import { distinctFindings } from "../../../src/diagnostics/health/findings.ts";
 import { serviceStates, swarmFindings } from "../../../src/diagnostics/health/swarm-findings.ts";
 import { countServices } from "../../../src/diagnostics/rows/degraded.ts";
 import { taskImage } from "../../../src/diagnostics/rows/image-name.ts";
+import { volumeRecordsOf } from "../../../src/diagnostics/rows/service-data.ts";
 import { Lookups } from "../../../src/network/flows/lookups.ts";
 import { startJournal } from "../../../src/swarm/manager/journal/journal.ts";
 import { writeMove } from "../../../src/swarm/manager/data/moves/record.ts";
@@ -36,7 +37,7 @@ async function swarm(t: TestContext) {
     createLogger((line) => logged.push(line)),
   );
   t.after(() => journal.close());
-  const states = () => serviceStates(control, control.cluster(), clock.now());
+  const states = () => serviceStates(control, volumeRecordsOf(control), clock.now());
   const story = () => {
     const findings = distinctFindings(swarmFindings(control, states()));
     return findings.map(({ name, causedBy }) =>

@@ -14,6 +14,7 @@ import { watchRelease } from "../../../src/cli/release-watch.ts";
 import { serviceFinding } from "../../../src/diagnostics/health/service-findings.ts";
 import { serviceStates } from "../../../src/diagnostics/health/swarm-findings.ts";
 import { taskImage } from "../../../src/diagnostics/rows/image-name.ts";
+import { volumeRecordsOf } from "../../../src/diagnostics/rows/service-data.ts";
 import { serviceVerdict } from "../../../src/diagnostics/rows/verdict.ts";
 import { containerOf, swarmOf } from "../swarm/support/changes.ts";
 import { container } from "../swarm/support/moves.ts";
@@ -42,7 +43,7 @@ async function swarm(t: TestContext) {
       ),
     release: (target: Service, image: string) =>
       world.update(target, (spec) => Object.assign(containerOf(spec), { image })),
-    finding: () => serviceStates(control, control.cluster(), clock.now()).map(serviceFinding).find(Boolean),
+    finding: () => serviceStates(control, volumeRecordsOf(control), clock.now()).map(serviceFinding).find(Boolean),
     async wait(timeoutMs?: number) {
       const startedAt = clock.now();
       const read = async () => {

@@ -300,7 +300,7 @@ test("a service with missing tasks shows the managers' reason", () => {
     node: () => undefined,
     network: () => undefined,
     nodes: () => [],
-    volumes: () => ({ volumeMoves: [], volumePins: [] }),
+    volumes: () => ({ moves: [], pins: [] }),
     now: 1_001_000,
   };
   const waits = task("t2", TaskState.PENDING, "no suitable node (insufficient resources on 3 nodes)");

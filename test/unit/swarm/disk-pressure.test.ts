@@ -26,7 +26,7 @@ const tasks = (count: number, spec: Spec = {}) =>
   );
 
 function placed(list: readonly Task[], all: NodeInfo[], history: Task[] = []) {
-  const { placements, unplaced, explanation } = placeAvoidingPressure(list, all, 0, { tasksOfService: () => history });
+  const { placements, unplaced, explanation } = placeAvoidingPressure(list, all, 0);
   return [...placements.map(({ nodeId }) => nodeId).sort(), ...unplaced.map(() => explanation)];
 }
 

@@ -19,6 +19,7 @@ import { jobTable } from "../../../src/cli/jobs.ts";
 import { serviceStates, swarmFindings } from "../../../src/diagnostics/health/swarm-findings.ts";
 import { jobMetrics } from "../../../src/diagnostics/metrics/jobs.ts";
 import { exposition } from "../../../src/diagnostics/metrics/text.ts";
+import { volumeRecordsOf } from "../../../src/diagnostics/rows/service-data.ts";
 import { markRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
 import { listJobs } from "../../../src/swarm/manager/jobs/status.ts";
 import { byAge } from "../../../src/swarm/manager/orchestrator/tasks/task.ts";
@@ -51,7 +52,7 @@ async function swarm(t: TestContext) {
     view: () => listJobs(control)[0] ?? assert.fail("no job"),
     tasks: ({ id }: Service) => store.view.tasksOfService(id).sort(byAge),
     problems: () =>
-      swarmFindings(control, serviceStates(control, control.cluster(), clock.now())).map(({ code }) => code),
+      swarmFindings(control, serviceStates(control, volumeRecordsOf(control), clock.now())).map(({ code }) => code),
     start: ({ id }: Service) => settled(control.runJob(id)),
     stop: ({ id }: Service) => settled(control.stopJob(id)),
     change: (...given: Parameters<typeof world.update>) => settled(world.update(...given)),

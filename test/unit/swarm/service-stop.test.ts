@@ -15,6 +15,7 @@ import { oneOffRequest, oneOffSpec } from "../../../src/api/swarm/one-off-spec.t
 import { serviceFinding } from "../../../src/diagnostics/health/service-findings.ts";
 import { serviceStates } from "../../../src/diagnostics/health/swarm-findings.ts";
 import { isDegraded } from "../../../src/diagnostics/rows/degraded.ts";
+import { volumeRecordsOf } from "../../../src/diagnostics/rows/service-data.ts";
 import { taskPolicy } from "../../../src/engine/swarm/attachments.ts";
 import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
 import { serviceActivity } from "../../../src/swarm/status/service-activity.ts";
@@ -40,7 +41,7 @@ async function observed(t: TestContext) {
     activity: (service: Service) =>
       serviceActivity(stored(service), store.view.tasksOfService(service.id), control.nodes()),
     problems: () =>
-      serviceStates(control, control.cluster(), clock.now()).filter(
+      serviceStates(control, volumeRecordsOf(control), clock.now()).filter(
         (state) => serviceFinding(state) || isDegraded(state),
       ),
     async oneOff(service: Service, request: object = {}) {

@@ -14,6 +14,7 @@ import { copyRole, lastCopyWarning, volumeUses } from "../../../console/copies.t
 import { slotsText } from "../../../src/cli/show/slots.ts";
 import { serviceFinding } from "../../../src/diagnostics/health/service-findings.ts";
 import { serviceStates } from "../../../src/diagnostics/health/swarm-findings.ts";
+import { volumeRecordsOf } from "../../../src/diagnostics/rows/service-data.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { statefulSlots } from "../../../src/swarm/volumes/stateful-slots.ts";
 import { container, startFirst, swarm } from "./support/moves.ts";
@@ -43,8 +44,8 @@ const constrain = (constraint: string) => (spec: ServiceSpec) => {
 async function observed(t: TestContext) {
   const world = await swarm(t);
   const { control, clock } = world;
-  const slots = () => statefulSlots(control, control.services(), [], clock.now());
-  const states = () => serviceStates(control, control.cluster(), clock.now());
+  const slots = () => statefulSlots(control, control.services(), []);
+  const states = () => serviceStates(control, volumeRecordsOf(control), clock.now());
   return Object.assign(world, {
     slots,
     serviceStates: states,
@@ -271,7 +272,7 @@ test("replicas with volumes of one name are distinguished by their data's identi
     { ...old, id: "first", dataId: "d1" },
     { ...old, id: "foreign", volume: "logs" },
   ];
-  const slots = statefulSlots(state, control.services(), copies, 0);
+  const slots = statefulSlots(state, control.services(), copies);
   assert.deepEqual(linesOf(slotsText(slots)), [
     "db.1 | running | data | n1 | by label | first on n5 (2 KiB) and 1 older",
     "db.2 | running | data | n2 | by label, data not on the node | unknown on n5 (2 KiB)",

@@ -18,9 +18,10 @@ import {
   UpdateConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../src/engine/swarm/events.ts";
-import { releaseSlot, writePins } from "../../../src/swarm/manager/data/pins/changes.ts";
+import { MAX_LEFTOVER_PINS } from "../../../src/swarm/manager/data/pins/changes.ts";
 import { pinnedResources } from "../../../src/swarm/manager/data/pins/pinned-resources.ts";
-import { MAX_PINS } from "../../../src/swarm/manager/data/pins/pins.ts";
+import { writePins } from "../../../src/swarm/manager/data/pins/records.ts";
+import { releaseSlot } from "../../../src/swarm/manager/data/pins/release.ts";
 import { stateOf } from "../../../src/swarm/manager/tasks.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
@@ -416,7 +417,7 @@ test("release during the failover delay: the old task does not resume when its n
 test("at the limit, pins of removed services make room; pins of existing ones do not", async (t) => {
   const world = await swarm(t);
   const owner = await world.deploy({ name: "owner", mounts: [] });
-  const pins = Array.from({ length: MAX_PINS }, (_, n) =>
+  const pins = Array.from({ length: MAX_LEFTOVER_PINS }, (_, n) =>
     create(VolumePinSchema, { source: `v${n}`, serviceName: "owner" }),
   );
   await world.store.update((tx) => writePins(tx, pins));
@@ -426,7 +427,7 @@ test("at the limit, pins of removed services make room; pins of existing ones do
   await world.run(1_000);
   assert.equal(world.running(db.id).length, 1);
   const kept = world.control.cluster().volumePins;
-  assert.deepEqual([kept.length, kept[0]?.source, kept.at(-1)?.source], [MAX_PINS, "v1", "data"]);
+  assert.deepEqual([kept.length, kept[0]?.source, kept.at(-1)?.source], [MAX_LEFTOVER_PINS, "v1", "data"]);
 });
 
 /** A database on the node that the ordinary rules would choose last, in a swarm that retains no task history. */

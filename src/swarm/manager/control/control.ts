@@ -44,6 +44,9 @@ import type { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL, withClusterDefaults } from "../bootstrap.ts";
 import { rootAfter } from "../ca/desired-root-ca.ts";
 import type { ExternalCaSource } from "../ca/external-cas.ts";
+import { allPins } from "../data/pins/records.ts";
+import { releaseSlot } from "../data/pins/release.ts";
+import { writerWarnings } from "../data/writers/warnings.ts";
 import { generatesUnlockKey, unlockKeyOf } from "../keys/autolock.ts";
 import { rotationsDue } from "../keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
@@ -58,7 +61,7 @@ import {
 import { previewNode, previewService } from "../preview.ts";
 import { possibleReplacements } from "../orchestrator/fetching/fetch-rules.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
-import { unpinnedDrainVolumes } from "../data/moves/drain-volumes.ts";
+import { unpinnedData } from "../data/moves/drain-volumes.ts";
 import { isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
 import { repinSlot } from "../data/copies/repin.ts";
 import { incomingTasks, planVolumeMove } from "../data/moves/plan.ts";
@@ -71,14 +74,12 @@ import { atSpecVersion, atVersion, canonicalMessage, creating } from "./precondi
 import { checkDemotable, checkPromotable } from "./roles.ts";
 import { removeOneOffsOf } from "./one-offs.ts";
 import { serviceStopApi } from "./service-stop.ts";
-import { inheritPin, pinService, rememberPin, unpinService } from "../data/pins/commands.ts";
-import { releaseSlot, writeService } from "../data/pins/changes.ts";
+import { pinService, unpinService } from "../data/pins/commands.ts";
+import { writeService, dropLeftoverPins, removeServiceWithData, storeNewService } from "../data/pins/changes.ts";
 import { checkNetwork, checkService, resolveNetworks, usersOfNetwork } from "./validate.ts";
 import { keepsRun } from "../jobs/record.ts";
 import { createdJob, runJob, stopJob, updatedJob } from "../jobs/transitions.ts";
 import { rollbackRefusal } from "./rollback-refusal.ts";
-import { recordTwins } from "../data/writers/twin-pairs.ts";
-import { adoptEarlierPins, passOnPins } from "../data/pins/inheritance.ts";
 import { isIngress } from "../../specs/ingress.ts";
 import { isInternalSecret } from "../../store/internal-secrets.ts";
 
@@ -188,10 +189,8 @@ export function createControl(options: ControlOptions): ControlApi {
           startHold: initialHold(spec),
           ...(!isJob({ spec }) && { rollout: nextRollout(version.index) }),
         });
-        Object.assign(service, inheritPin(tx, service));
-        tx.create("service", isJob(service) ? createdJob(service, options.clock.now()) : service);
-        adoptEarlierPins(tx, service);
-        recordTwins(tx, undefined, service);
+        const wall = options.clock.now();
+        storeNewService(tx, isJob(service) ? createdJob(service, wall) : service, wall);
       });
       await creating("service", spec.annotations?.name ?? "", work);
       return current("service", id);
@@ -220,9 +219,7 @@ export function createControl(options: ControlOptions): ControlApi {
       store.update((tx) => {
         const service = tx.get("service", id);
         if (!service) throw rpcError("NotFound", `service ${id} not found`);
-        tx.remove("service", id);
-        rememberPin(tx, service);
-        passOnPins(tx, service);
+        removeServiceWithData(tx, service, options.clock.now());
         removeOneOffsOf(tx, service);
       }),
     ...serviceStopApi(store, options.clock),
@@ -234,15 +231,16 @@ export function createControl(options: ControlOptions): ControlApi {
       await store.update((tx) => stopJob(tx, id));
       return current("service", id);
     },
+    pins: () => allPins(store.view),
+    writerWarnings: (before, service) => writerWarnings(before, service, store.view),
     pinService: async (id, multipleWriters) => {
       await store.update((tx) => pinService(tx, id, options.clock.now(), multipleWriters));
       return current("service", id);
     },
     unpinService: (ref) => store.update((tx) => unpinService(tx, ref, options.clock.now())),
     releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, options.clock.now(), hold)),
-    previewVolumeMove: (serviceId, slot, targetNodeId, withUnpinned = false) =>
-      planVolumeMove({ serviceId, slot, targetNodeId, withUnpinned }, store.view),
-    unpinnedDrainVolumes: (node) => unpinnedDrainVolumes(node, store.view),
+    previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
+    unpinnedData: (node) => unpinnedData(node, store.view),
     incomingTasks: (nodeId) => [...incomingTasks(nodeId, store.view), ...possibleReplacements(nodeId, store.view)],
     createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, options.clock.now())),
     cancelVolumeMove: (id) => store.update((tx) => cancelVolumeMove(tx, id)),
@@ -327,6 +325,7 @@ function removeNode(tx: Transaction, clusterId: string, id: string, force: boole
     if (!isOver(task)) endTask(tx, task, { state: TaskState.ORPHANED, message: "node removed" }, now);
   }
   tx.remove("node", id);
+  dropLeftoverPins(tx);
 }
 
 /**

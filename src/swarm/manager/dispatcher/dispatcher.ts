@@ -38,7 +38,7 @@ import { ReportTimes } from "./report-times.ts";
 import { StackServices } from "./stack-services.ts";
 import { awaitingSession, isKnown, StatusWriter } from "./status.ts";
 import { outdatedNodeRefusal } from "../../specs/oldest-version.ts";
-import { nodesWithPinsOf, pinnedResources } from "../data/pins/pinned-resources.ts";
+import { nodesWithPinsOf, pinnedResources, nodesWithPins } from "../data/pins/pinned-resources.ts";
 import { validDescription, validTaskStatus } from "../reports/validate.ts";
 import { nodeWriteBytes, taskWriteBytes, WriteBudget } from "../reports/write-budget.ts";
 
@@ -412,6 +412,10 @@ export class Dispatcher {
             : this.#stackServices.changed(change.old, change.object))
             this.#markTask(task.nodeId, task.id);
           for (const nodeId of nodesWithPinsOf(change.object, this.#store.view))
+            for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
+          break;
+        case "pin":
+          for (const nodeId of nodesWithPins([...change.object.pins, ...(change.old?.pins ?? [])], this.#store.view))
             for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
           break;
         case "cluster":

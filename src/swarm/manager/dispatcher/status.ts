@@ -16,8 +16,7 @@ import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { confirmPins } from "../data/pins/changes.ts";
-import { recordHostnames } from "../data/pins/host-names.ts";
+import { recordTaskStatus } from "../data/pins/changes.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { withWireguardTimes } from "../overlay/wireguard.ts";
 
@@ -122,8 +121,7 @@ export class StatusWriter {
         if (!task || report.state < (task.status?.state ?? TaskState.NEW) || isKnown(task, report)) return;
         const status = { ...report, appliedBy: managerId, appliedAt: timestampFromMs(clock.now()) };
         tx.update("task", { ...task, status });
-        confirmPins(tx, { ...task, status });
-        recordHostnames(tx, task.serviceId);
+        recordTaskStatus(tx, task, { ...task, status }, clock.now());
       }),
     );
   }

@@ -3,5 +3,12 @@
  * released entry is never moved or removed. Append a new one here, and its name to `specs/schema-version.ts`.
  */
 import type { Migration } from "./types.ts";
+import { missingPinRecords } from "./volumes.ts";
 
-export const migrations: readonly Migration[] = [];
+export const migrations: readonly Migration[] = [
+  {
+    name: "volumes",
+    description: "pin the services that write to volumes, and list their writers",
+    remaining: missingPinRecords,
+  },
+];

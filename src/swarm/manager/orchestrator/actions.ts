@@ -11,13 +11,14 @@ import {
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { relabelled } from "../../policy/specs.ts";
 import type { Transaction } from "../../store/transaction.ts";
+import { writeService } from "../data/pins/changes.ts";
+import { timestampMs } from "../defaults.ts";
 import { isToMove, slotOf } from "../tasks.ts";
 import type { StoreStep } from "./slots/steps.ts";
 import { desiredStateAfter, endIfUnassigned } from "./slots/stops.ts";
 import { datedBefore, hasOutdatedPolicy } from "./tasks/task.ts";
 import type { ServiceEdit } from "./updates/update-status.ts";
 import { waitText } from "./slots/wait-texts.ts";
-import { allPins, renamedPins } from "../data/pins/pins.ts";
 import { storedRollout } from "./rollouts/record.ts";
 
 /** Once a transaction has this many writes, the remaining slots are left for the next transaction. */
@@ -114,11 +115,9 @@ export class Actions {
     // An update's status does not apply to a newer spec that a user has written meanwhile.
     if (this.service && service && service.spec === planned.spec) {
       const edited = this.service(service);
-      tx.update("service", edited);
-      // An automatic rollback may undo a rename.
-      const [cluster] = tx.all("cluster");
-      const pins = renamedPins(allPins(tx), service, edited);
-      if (cluster && pins !== cluster.volumePins) tx.update("cluster", { ...cluster, volumePins: [...pins] });
+      // An automatic rollback may undo a rename, or bring a volume back.
+      if (edited.spec === service.spec) tx.update("service", edited);
+      else writeService(tx, service, edited, timestampMs(edited.updateStatus?.startedAt));
     }
     return left;
   }

@@ -35,7 +35,7 @@ function evictionSteps(tx: Transaction, task: Task, cause: EvictionCause, wall: 
   const waitingFor = awaitsPrerequisites(service, tx) ? initialHold(service.spec) : undefined;
   const world = { ...storedInputs(service, tx, wall), waitingFor: () => waitingFor };
   const tasks = tx.tasksOfService(service.id).filter(({ slot }) => slot === task.slot);
-  const history = slotHistory({ slot: task.slot, nodeId: "" }, tasks.sort(byAge), wall);
+  const history = slotHistory({ slot: task.slot, nodeId: "" }, tasks.sort(byAge));
   const slot = readSlot(history, world, ({ id }) => (id === task.id ? request : undefined));
   return slot.phase === "interrupted" ? slotSteps(slot, undefined, world) : [stop(request)];
 }

@@ -2,8 +2,9 @@
  * The inputs for planning one service: the store, the time and the leader's in-memory state. Planners get them as
  * `world`.
  */
-import type { Cluster, Node, Rollout, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Cluster, Node, Rollout, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../store/memory.ts";
+import { allPins } from "../data/pins/records.ts";
 import { timestampMs } from "../defaults.ts";
 import type { HasReported } from "../dispatcher/report-times.ts";
 import { stateOf } from "../tasks.ts";
@@ -17,6 +18,7 @@ export interface OrchestratorInputs {
   readonly rollout: Rollout;
   readonly view: Reader;
   readonly cluster: Cluster | undefined;
+  readonly pins: () => readonly VolumePin[];
   readonly node: (id: string) => Node | undefined;
   /** A preview shows the result of a change, without its waits. */
   readonly isPreview?: boolean;
@@ -77,6 +79,7 @@ export function storedInputs(service: Service, view: Reader, wall: number): Orch
     rollout: rolloutOf(service, view),
     view,
     cluster: view.all("cluster")[0],
+    pins: () => allPins(view),
     node: (id) => view.get("node", id),
     waitingFor: () => undefined,
     isPrerequisite: () => false,

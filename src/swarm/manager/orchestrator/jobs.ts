@@ -72,7 +72,7 @@ function fill(place: JobPlace, tasks: readonly Task[], world: OrchestratorInputs
   const isRestart = last && hasAttemptFailed(last, service);
   if (isRestart && !shouldRestart(service, last, () => before)) return [];
   if (isRestart && !hasPassed(stateSince(last, world) + restartDelayMs(service), world)) return [];
-  const task = nextTask(slotHistory(place, before, world.wall), last, TaskState.COMPLETE, world);
+  const task = nextTask(slotHistory(place, before), last, TaskState.COMPLETE, world);
   if (isRestart && task.restarts) task.restarts = withRestart(task.restarts, last);
   return [{ do: "create", task }];
 }

@@ -13,10 +13,11 @@ import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { isAccessTask } from "../../volumes/access.ts";
 import { rollbackRefusal } from "../control/rollback-refusal.ts";
+import { stays } from "../data/pins/pinned.ts";
+import { allPins, pinsChangedBy } from "../data/pins/records.ts";
 import type { HasReported } from "../dispatcher/report-times.ts";
 import { ReconcileLoop } from "../loop.ts";
 import type { Forecaster } from "../scheduler/forecast.ts";
-import { stays } from "../data/pins/pins.ts";
 import { isGlobal, isInvalid, isLost, isOver, isRefused, stateOf } from "../tasks.ts";
 import { Actions } from "./actions.ts";
 import type { FetchInputs, FetchState } from "./fetching/fetch-first.ts";
@@ -109,7 +110,7 @@ export class Orchestrator {
     for (const change of changes) {
       for (const id of this.#prerequisites.onChange(change, this.#clock.steady())) this.#dirty.add(id);
       if (change.kind === "service") this.#dirty.add(change.object.id);
-      else if (change.kind === "cluster") affectsPins ||= change.old?.volumePins !== change.object.volumePins;
+      else if (pinsChangedBy(change)) affectsPins = true;
       else if (change.kind === "task") {
         if (change.object.serviceId && this.#taskMatters(change)) this.#dirty.add(change.object.serviceId);
       } else if (
@@ -248,6 +249,7 @@ export class Orchestrator {
       rollout: rolloutOf(service, view),
       view,
       cluster: view.get("cluster", this.#clusterId),
+      pins: () => allPins(view),
       node: (nodeId) => view.get("node", nodeId),
       waitingFor: () => {
         prerequisites ??= { waitingFor: this.#prerequisites.waitingFor(world) };

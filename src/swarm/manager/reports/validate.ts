@@ -33,9 +33,9 @@ import { hasFeature } from "../../specs/features.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isGone, reportsCopies } from "../../volumes/copies.ts";
 import type { CopyReport, PassStatus, UnfinishedTransfer } from "../../volumes/transfers.ts";
-import { MAX_PINS } from "../data/pins/pins.ts";
 import { isProven } from "../data/copies/proofs.ts";
 
+const MAX_COPIES = 5_000;
 /** A node with many plugins and labels sends a few thousand bytes. */
 const MAX_DESCRIPTION_BYTES = 128 << 10;
 /** A larger status is reduced to its state and its truncated texts. */
@@ -157,7 +157,7 @@ export function validCopies(copies: readonly CopyReport[], view: Reader): Volume
   const countsById = new Map<string, number>();
   return copies
     .toSorted((a, b) => Number(a.tombstone) - Number(b.tombstone) || (a.name < b.name ? -1 : 1))
-    .slice(0, MAX_PINS)
+    .slice(0, MAX_COPIES)
     .flatMap((copy) => {
       const { name, dataId, generation, tombstone, sealed } = copy;
       const unproven = !isProven(copy, view);

@@ -17,10 +17,10 @@ import { maxOf } from "../../../base/collections/list.ts";
 import { hasUnknownState, isLocalVolume, mountsOf, stateLostByMove, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { RebalancePlan } from "../../types.ts";
+import { stays } from "../data/pins/pinned.ts";
 import { neverRestarts } from "../orchestrator/moves/failover.ts";
 import { isDesiredRunning, isDrained, isToMove, stateOf } from "../tasks.ts";
 import { type NodeInfo, NodeSet } from "./nodes.ts";
-import { stays } from "../data/pins/pins.ts";
 import { compareLoads, type NeutralMove, Spread } from "./spread.ts";
 
 const { UPDATING, PAUSED, ROLLBACK_STARTED, ROLLBACK_PAUSED } = UpdateStatus_UpdateState;
@@ -34,7 +34,7 @@ function reasonToKeep(service: Service, tasks: readonly Task[], view: Reader): s
   if (tasks.some((task) => stateOf(task) === TaskState.RUNNING && hasUnknownState(task))) {
     return "it has a task on a node that does not report the image's volumes";
   }
-  if (stays(service)) return service.pinned ? "it is pinned" : "it has the label skein.placement.stay";
+  if (stays(service)) return "it is pinned";
   if (service.spec?.endpoint?.ports.some(({ publishMode }) => publishMode === PortConfig_PublishMode.HOST)) {
     return "it publishes a port in host mode";
   }

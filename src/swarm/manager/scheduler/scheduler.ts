@@ -1,6 +1,6 @@
 /** The scheduler assigns a node to each PENDING task, or records in its status why none is suitable. */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { Mount_Type, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { pushAll } from "../../../base/collections/list.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -10,39 +10,28 @@ import { nodeNameOf, stoppedText } from "../../status/names.ts";
 import { isStateful } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
-import type { Transaction } from "../../store/transaction.ts";
 import { isAccessTask } from "../../volumes/access.ts";
-import { writePins } from "../data/pins/changes.ts";
-import { ReconcileLoop } from "../loop.ts";
-import { isDesiredRunning, isInvalid, isOnNode, lostBy } from "../tasks.ts";
-import { isSameReport } from "../data/copies/requests.ts";
-import { admitJob, failJob, lostRestore } from "../data/moves/access.ts";
-import { holdsAgainst, volumeHolds } from "../data/moves/holds.ts";
-import { followsDataTo, moveWarning, withCurrentLocation } from "../data/placement/predecessor.ts";
-import { FilterPipeline } from "./filters.ts";
-import { keptHostnameFor } from "../data/pins/host-names.ts";
-import { type NodeInfo, NodeSet } from "./nodes.ts";
+import { recordVolumesWithOptions } from "../data/pins/changes.ts";
 import {
-  allows,
-  boundBy,
-  hasPinLabel,
-  pinnedSources,
-  requiredData,
-  requiredVolumes,
-  serviceName,
-  stays,
-  storedPins,
-  withPins,
-  withinLimit,
-} from "../data/pins/pins.ts";
+  assignWithData,
+  concernsAccessJobs,
+  freesPinned,
+  isPlacedByPins,
+  mayConcernData,
+  volumeHoldOn,
+} from "../data/placement/assignment.ts";
+import { NewStacks } from "../data/placement/new-stacks.ts";
+import { ReconcileLoop } from "../loop.ts";
+import { isDesiredRunning, isInvalid, isOnNode } from "../tasks.ts";
+import { failJob, lostRestore } from "../data/moves/access.ts";
+import { followsDataTo, moveWarning } from "../data/placement/predecessor.ts";
+import { FilterPipeline } from "./filters.ts";
+import { type NodeInfo, NodeSet } from "./nodes.ts";
 import { PinnedPlacer, type PinnedPlacement } from "../data/placement/placer.ts";
 import { book, type Placement } from "./place.ts";
 import { hasFreedPlace, yieldingTasks } from "./precedence.ts";
-import { startCheckFor } from "../data/pins/start-checks.ts";
-import { hasEverStarted, secondWriterWarning, twinWaits, writerInputs } from "../data/writers/writers.ts";
 import { SEARCH_LIFETIME_MS, VolumeSearches } from "../data/placement/volume-searches.ts";
 import type { NodeCallers } from "../../volumes/volume-search.ts";
-import { withUnanswered } from "../data/placement/late-answers.ts";
 
 /**
  * Free resources change with every task that starts or stops. Each pass updates the amounts in the errors of this many
@@ -72,7 +61,8 @@ export class Scheduler {
   #retryAll = true;
   #nodes: NodeSet;
   readonly #searches: VolumeSearches | undefined;
-  /** The pending tasks that wait for a twin (`writers.ts`) or for a copy of their volume. Every pass retries them. */
+  readonly #stacks: NewStacks;
+  /** The pending tasks that wait for another writer or for a copy of their volume. Every pass retries them. */
   readonly #awaitingData = new Set<string>();
 
   constructor(store: ObjectStore, clock: Clock, log: Logger, callers?: NodeCallers) {
@@ -81,6 +71,7 @@ export class Scheduler {
       this.#loop.mark();
     };
     this.#searches = callers && new VolumeSearches(callers, clock, retry);
+    this.#stacks = new NewStacks(clock, retry);
     this.#store = store;
     this.#clock = clock;
     this.#log = log;
@@ -112,6 +103,7 @@ export class Scheduler {
 
   close(): void {
     this.#stopWatching();
+    this.#stacks.close();
     this.#loop.close();
   }
 
@@ -119,7 +111,8 @@ export class Scheduler {
     for (const change of changes) {
       if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#retryAll = true;
       if (freesPinned(change)) this.#retryAll = true;
-      if (change.kind === "cluster" || changesSlots(change) || lostBy(change)) this.#retryAccessJobs();
+      if (concernsAccessJobs(change)) this.#retryAccessJobs();
+      if (change.kind === "service" && change.action === "create") this.#stacks.onCreated(change.object);
       if (change.kind === "service" && change.old && serviceHold(change.old) !== serviceHold(change.object))
         this.#retryAll = true;
       if (change.kind !== "task") continue;
@@ -150,13 +143,10 @@ export class Scheduler {
     this.#awaitingData.clear();
     this.#retryAll = false;
     this.#untried.clear();
-    const slotOf = slotReader(this.#store.view);
     const pending = ids.flatMap((id) => this.#store.view.get("task", id) ?? []).filter(isWaiting);
     const yielding = yieldingTasks(pending, this.#store.view);
     for (const { id } of yielding) this.#untried.add(id);
-    return pending
-      .filter((task) => !yielding.has(task))
-      .map((task) => withCurrentLocation(task, slotOf, this.#clock.now()));
+    return pending.filter((task) => !yielding.has(task));
   }
 
   /** Rebuilds the node set after reservations that were not committed. */
@@ -190,7 +180,7 @@ export class Scheduler {
     for (const task of preassigned) {
       const info = this.#nodes.get(task.nodeId || task.preferredNodeId);
       const pipeline = new FilterPipeline(task, all);
-      const hold = info && holdOn(this.#store.view, task, info.node.id);
+      const hold = info && volumeHoldOn(this.#store.view, task, info.node.id);
       if (info && !hold && pipeline.check(info)) {
         const message = "scheduler confirmed task can run on preassigned node";
         placements.push({ ...book(task, info), message });
@@ -206,27 +196,25 @@ export class Scheduler {
         : task.id,
     );
     const message = "scheduler assigned task to node";
-    const pinned = new PinnedPlacer(this.#store.view, storedPins(this.#store.view), this.#searches);
-    // Place pinned tasks with constraints first. They have fewer choices, and the first task to be placed determines
-    // the node for all that share its volume.
-    const [first, others] = split([...groups.values()], ([task]) => {
-      const service = task?.spec?.placement?.constraints.length && this.#store.view.get("service", task.serviceId);
-      return Boolean(service && stays(service));
-    });
-    for (const group of [...first, ...others]) {
+    const pinned = new PinnedPlacer(this.#store.view, undefined, { searches: this.#searches, stacks: this.#stacks });
+    const withOptions: NonNullable<PinnedPlacement["withOptions"]>[] = [];
+    for (const group of groups.values()) {
       for (const placed of pinned.placeAll(group, all, now)) {
         pushAll(
           placements,
           placed.placements.map((placement) => ({ ...placement, message, remarks: placed.remarks })),
         );
         for (const task of placed.unplaced) refuse(task, placed.explanation, placed.cause);
+        if (placed.withOptions) withOptions.push(placed.withOptions);
         if (placed.awaitsData) for (const { id } of placed.unplaced) this.#awaitingData.add(id);
       }
     }
     void this.#searches?.start(() => this.#store.view);
     if (this.#awaitingData.size > 0) this.#loop.markIn(SEARCH_LIFETIME_MS);
     await this.#write(placements, reasons);
-    if (failures.size === 0) return;
+    await this.#store.batch(withOptions, (tx, { serviceId, volumes }) =>
+      recordVolumesWithOptions(tx, serviceId, volumes, this.#clock.now()),
+    );
     await this.#store.batch([...failures], (tx, [jobTaskId, reason]) =>
       failJob(tx, { jobTaskId }, reason, this.#clock.now()),
     );
@@ -237,11 +225,11 @@ export class Scheduler {
     let lost = false;
     const slotOf = slotReader(this.#store.view);
     await Promise.all([
-      this.#store.batch(placements, (tx, { task: { id, dataLocation }, nodeId, generic, message, remarks }) => {
-        const stored = tx.get("task", id);
-        const task = stored && { ...stored, dataLocation };
+      this.#store.batch(placements, (tx, { task: { id }, nodeId, generic, message, remarks }) => {
+        const task = tx.get("task", id);
         const node = tx.get("node", nodeId);
-        const pinned = task && node && isWaiting(task) && pin(tx, task, node, this.#clock.now(), remarks);
+        const isDue = task && node && isWaiting(task) && !tx.get("service", task.serviceId)?.stopped;
+        const pinned = isDue && assignWithData(tx, task, node, this.#clock.now(), remarks);
         if (!task?.status || !pinned) {
           lost = true;
           return;
@@ -271,17 +259,10 @@ export class Scheduler {
   }
 }
 
-/** Whether the task's preferred node applies. Pins override it, because they may have changed since it was chosen. */
 function hasPreference(task: Task, view: Reader): boolean {
   const service = task.preferredNodeId !== "" && view.get("service", task.serviceId);
-  return Boolean(service && !(stays(service) && pinnedSources(task).length > 0));
+  return Boolean(service && !isPlacedByPins(task, service));
 }
-
-/** Whether a change may end a wait for data. This skips most status reports, since each retry reads every service. */
-const mayConcernData = ({ kind, object }: StoreChange): boolean => kind !== "task" || pinnedSources(object).length > 0;
-
-/** Whether a pinned service has changed. Its slots determine which copy of a volume a backup or a restore uses. */
-const changesSlots = ({ kind, object }: StoreChange): boolean => kind === "service" && stays(object);
 
 /**
  * Whether the task's preferred node is about to have room, because a replica is stopping there. That node has been
@@ -297,62 +278,6 @@ function awaitsVacancy(task: Task, { node, tasks }: NodeInfo): boolean {
   if (isOverdue) return (containerOf(task.spec)?.mounts ?? []).some(({ type }) => type === Mount_Type.BIND);
   return stopping.length > 0;
 }
-
-/**
- * Whether a change may unblock a task that waits for its data: a change of pins, holds or reported copies, or a service
- * that is no longer pinned.
- */
-function freesPinned({ kind, object, old }: StoreChange): boolean {
-  if (kind === "node") {
-    const isSame = isSameReport(object.volumeCopies, old?.volumeCopies ?? []) && object.hasLeft === old?.hasLeft;
-    return !isSame || object.copiesAwaited !== old?.copiesAwaited;
-  }
-  if (kind === "cluster") {
-    const waits = (cluster: typeof old) => JSON.stringify(volumeHolds(cluster));
-    const isRepinned = (pin: VolumePin, at: number) =>
-      object.volumePins[at]?.nodeId !== pin.nodeId || object.volumePins[at]?.displaced !== pin.displaced;
-    return old?.volumePins.some(isRepinned) || waits(object) !== waits(old);
-  }
-  return kind === "service" && old !== undefined && stays(old) && !stays(object);
-}
-
-/**
- * Writes a pinned service's pins in the transaction that assigns its task. Returns the task's new fields, or undefined
- * if the task may not be assigned to the node after all.
- */
-function pin(
-  tx: Transaction,
-  task: Task,
-  node: Node,
-  wall: number,
-  remarks: Decision["remarks"],
-): Partial<Task> | undefined {
-  const service = tx.get("service", task.serviceId);
-  if (service?.stopped || holdOn(tx, task, node.id)) return undefined;
-  if (isAccessTask(task)) return admitJob(tx, task, node.id, wall);
-  // The service was removed a moment ago. Without it, nothing protects the task's data.
-  if (!service) return hasPinLabel(task.serviceAnnotations) ? undefined : {};
-  if (!stays(service)) return { startWarning: secondWriterWarning(task, service, node.id, tx) };
-  const name = serviceName(service);
-  const before = storedPins(tx);
-  const pins = allows(boundBy(before, name, task), node) && withinLimit(withPins(before, name, task, node), tx);
-  // A twin may have been placed in the same pass.
-  const swarm = writerInputs(tx, before);
-  const waits = twinWaits(task, service, swarm);
-  if (!pins || waits.has(node.id) || (waits.size > 0 && !hasEverStarted(service, swarm))) return undefined;
-  writePins(tx, withUnanswered(pins, name, task, remarks?.unanswered ?? []));
-  return {
-    keptHostname: keptHostnameFor(task, service, tx),
-    startCheck: startCheckFor(task, service, node, tx),
-    startNote: remarks?.note ?? "",
-    startWarning: [remarks?.warning, secondWriterWarning(task, service, node.id, tx)].filter(Boolean).join("; "),
-    requiredVolumes: requiredVolumes(pins, task, node.id),
-    requiredData: requiredData(boundBy(before, name, task), node.id),
-  };
-}
-
-const holdOn = (view: Reader, task: Task, nodeId: string) =>
-  holdsAgainst(volumeHolds(view.all("cluster")[0]), task).find((hold) => hold.nodeId === nodeId);
 
 /** The tasks of a task's slot. Each service's tasks are grouped once. */
 function slotReader(view: Reader): (task: Task) => Task[] {

@@ -7,9 +7,10 @@ import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { reportsCopies } from "../../../volumes/copies.ts";
 import { isLost } from "../../tasks.ts";
+import { allPins } from "../pins/records.ts";
 
 export function doubtCopies(tx: Transaction): void {
-  if (!tx.all("cluster")[0]?.volumePins.length) return;
+  if (allPins(tx).length === 0) return;
   for (const node of tx.all("node")) tx.update("node", { ...node, copiesAwaited: true });
 }
 

@@ -10,11 +10,12 @@ import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { isGone, KnownCopies, reportsCopies } from "../../../volumes/copies.ts";
 import { storageName } from "../../../volumes/storage.ts";
-import { writePins } from "../pins/changes.ts";
 import { evict } from "../../orchestrator/evict.ts";
-import { allPins, pinnedSources, placeOfPin, placeOfTask, stays } from "../pins/pins.ts";
+import { stays } from "../pins/pinned.ts";
+import { pinnedSources, placeOfPin, placeOfTask } from "../pins/pins.ts";
 import { isDesiredRunning, isLost, isOnNode } from "../../tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
+import { writePins, allPins } from "../pins/records.ts";
 import { awaitedNode } from "./awaited.ts";
 
 /** A key for a volume on one node. It is equal for the pins of slots that share that volume. */

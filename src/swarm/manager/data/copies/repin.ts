@@ -12,25 +12,17 @@ import type { Transaction } from "../../../store/transaction.ts";
 import { claimKey, KnownCopies } from "../../../volumes/copies.ts";
 import { isBindPath, storageName } from "../../../volumes/storage.ts";
 import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
-import {
-  allPins,
-  boundBy,
-  placeOfPin,
-  placeOfTask,
-  stays,
-  allows,
-  PINS_FULL,
-  pinnedSources,
-  storedPins,
-  withinLimit,
-  withPins,
-} from "../pins/pins.ts";
+import { requirePinRecords } from "../pins/before-migration.ts";
+import { stays, staysByDefault } from "../pins/pinned.ts";
+import { boundBy, placeOfPin, placeOfTask, allows, pinnedSources, storedPins, withPins } from "../pins/pins.ts";
 import { isLost, stateOf, isDesiredRunning, isOnNode } from "../../tasks.ts";
 import { allMoves, blocksAccess } from "../moves/record.ts";
+import { allPins, writePins } from "../pins/records.ts";
+import { rememberReleased } from "../pins/release.ts";
+import { bindingOf } from "../placement/binding.ts";
 import { pinnedAt, relocatePins, siteOf } from "./follow.ts";
 import type { RepinRequest } from "../../../types.ts";
 import { swarmId } from "../../../../base/id.ts";
-import { writePins, rememberReleased } from "../pins/changes.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { renewStartChecks } from "../pins/start-checks.ts";
 import { withUnanswered } from "../placement/late-answers.ts";
@@ -41,6 +33,7 @@ export function repinSlot(tx: Transaction, { serviceId, slot, nodeId, force }: R
   if (!service) throw notFound(`service ${serviceId} not found`);
   if (!target) throw notFound(`node ${nodeId} not found`);
   if (isLost(target)) throw conflict(`node ${nodeNameOf(target)} is down`);
+  if (staysByDefault(service)) requirePinRecords(tx);
   const pins = allPins(tx);
   const bound = stays(service) ? boundBy(pins, nameOf(service), nextTaskOf(service, slot)).flat() : [];
   const own = bound.filter((pin) => pin.serviceName === nameOf(service) && pin.slot === slot && !pin.provisional);
@@ -114,7 +107,7 @@ function chooseFirstNode(tx: Transaction, service: Service, slot: bigint, target
   }
   const isOwn = (pin: VolumePin) => pin.serviceName === name && pin.slot === slot && pin.provisional;
   const others = storedPins(tx).filter((pin) => !isOwn(pin));
-  if (!allows(boundBy(others, name, task), target)) {
+  if (!allows(bindingOf(task, service, others, tx).bound, target)) {
     throw conflict(
       `${name}.${slot} follows the pin of another service or replica that uses its volume: repin that one`,
     );
@@ -122,8 +115,7 @@ function chooseFirstNode(tx: Transaction, service: Service, slot: bigint, target
   if (!meets(target, constraintsOf(task.spec) ?? [])) {
     throw conflict(`node ${nodeNameOf(target)} does not meet the constraints of ${name}`);
   }
-  const pins = withinLimit(withPins(others, name, task, target), tx);
-  if (!pins) throw conflict(PINS_FULL);
+  const pins = withPins(others, service, task, target);
   const known = new KnownCopies(tx.all("node"), others);
   writePins(tx, others);
   for (const pin of pins.filter(isOwn)) checkOtherData(pin, target, force, known, tx);

@@ -13,9 +13,9 @@ import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { reportsCopies } from "../../../volumes/copies.ts";
 import type { MoveNodes } from "../../../volumes/move-status.ts";
 import { ReconcileLoop } from "../../loop.ts";
-import { allPins } from "../pins/pins.ts";
 import { stateOf } from "../../tasks.ts";
 import { allMoves, volumeUsedBy } from "../moves/record.ts";
+import { allPins } from "../pins/records.ts";
 import { followedPins, relocatePins } from "./follow.ts";
 import { applyReport, isSameReport, type CopySyncPlan, SyncPlanner } from "./requests.ts";
 import { validCopies } from "../../reports/validate.ts";
@@ -77,7 +77,7 @@ export class CopyTracker {
       if (hasChanged && this.#contacts.has(object.nodeId) && this.#usesKnownCopy(object)) this.refresh(object.nodeId);
       return;
     }
-    if (kind !== "node" && kind !== "cluster") return;
+    if (kind !== "node" && kind !== "cluster" && kind !== "pin") return;
     if (kind === "node" && action === "remove") this.#contacts.delete(object.id);
     else if (kind === "node" && object.status?.state !== old?.status?.state) this.#onNodeState(object.id);
     this.#plans = undefined;

@@ -13,10 +13,9 @@ import {
 import { swarmId } from "../../../../base/id.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { KnownCopies, reportsCopies } from "../../../volumes/copies.ts";
-import { writePins } from "../pins/changes.ts";
-import { allPins } from "../pins/pins.ts";
 import { isLost } from "../../tasks.ts";
 import { pinnedAt } from "../copies/follow.ts";
+import { writePins, allPins } from "../pins/records.ts";
 import { isHeldPin } from "./access-site.ts";
 
 /** The pins of the data that the move takes along or replaces. */

@@ -9,9 +9,8 @@ import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { accessedVolumes, accessOf } from "../../../volumes/access.ts";
 import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
-
-export const isScaledToZero = ({ spec }: Service): boolean =>
-  spec?.mode.case === "replicated" && spec.mode.value.replicas === 0n;
+import { isScaledToZero } from "../../tasks.ts";
+import { stays } from "../pins/pinned.ts";
 
 /** A held pin for each of the slot's volumes that a job could restore. */
 export function initialHeldPins(service: Service, slot: bigint): VolumePin[] {
@@ -25,12 +24,7 @@ export function initialHeldPins(service: Service, slot: bigint): VolumePin[] {
  * Adds held pins for the volumes that `job` restores and that have no pin yet. They go to the first slot of each pinned
  * service that mounts the volume and is kept from starting, by its replicas or by `skein.after`.
  */
-export function withFirstRestorePins(
-  job: Task,
-  pins: readonly VolumePin[],
-  view: Reader,
-  isPinned: (service: Service) => boolean,
-): readonly VolumePin[] {
+export function pinsForJob(job: Task, pins: readonly VolumePin[], view: Reader): readonly VolumePin[] {
   if (accessOf(job.serviceAnnotations) !== "replace") return pins;
   const unpinned = accessedVolumes(job)
     .filter(({ source, writable }) => writable && !pins.some((pin) => pin.source === source))
@@ -38,7 +32,7 @@ export function withFirstRestorePins(
   if (unpinned.length === 0) return pins;
   const held = view
     .all("service")
-    .filter((service) => service.spec?.mode.case === "replicated" && isPinned(service))
+    .filter((service) => service.spec?.mode.case === "replicated" && stays(service))
     .filter((service) => isScaledToZero(service) || service.startHold !== "")
     .flatMap((service) => initialHeldPins(service, 1n))
     .filter(({ source }) => unpinned.includes(source));

@@ -6,7 +6,7 @@ import { type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/object
 import type { Reader } from "../../../store/memory.ts";
 import { isGone } from "../../../volumes/copies.ts";
 import type { DataIdentity, IdentitySet, UnfinishedTransfer } from "../../../volumes/transfers.ts";
-import { allPins } from "../pins/pins.ts";
+import { allPins } from "../pins/records.ts";
 import { type MoveRole, nodeIdOf } from "./record.ts";
 import { withProof } from "../copies/proofs.ts";
 

@@ -7,14 +7,12 @@ import { NetworkAttachmentSchema, type Service, type Task } from "#proto/docker/
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
-import { accessedVolumes } from "../../../volumes/access.ts";
 import { isBindPath } from "../../../volumes/storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
 import { byAge, newTask } from "../../orchestrator/tasks/task.ts";
-import { boundBy, stays, storedPins } from "../pins/pins.ts";
-import { isDesiredRunning } from "../../tasks.ts";
+import { stays } from "../pins/pinned.ts";
+import { boundBy, storedPins } from "../pins/pins.ts";
 import { slotKey } from "./record.ts";
-import { hasOneReplica, unpinnedHome } from "./unpinned.ts";
 
 /** A slot with the task that it would get next. */
 export interface Member {
@@ -35,29 +33,12 @@ export function memberOf(service: Service, slot: bigint, view: Reader): Member {
   return { service, tasks: tasks.sort(byAge), next: { ...fresh, networks, endpoint: service.endpoint } };
 }
 
-/** The volumes that move with a slot that has no pins. */
-export const unpinnedVolumes = ({ next }: Member): string[] => accessedVolumes(next).map(({ source }) => source);
-
-/** The slots of the unpinned services with one replica that have such volumes on a node. */
-export function unpinnedMembers(nodeId: string, view: Reader): Member[] {
-  return view.all("service").flatMap((service) => {
-    if (stays(service) || !hasOneReplica(service)) return [];
-    const tasks = view.tasksOfService(service.id);
-    const slot = tasks.find(isDesiredRunning)?.slot;
-    const own = tasks.filter((task) => task.slot === slot);
-    if (slot === undefined || unpinnedHome(own, view) !== nodeId) return [];
-    const member = memberOf(service, slot, view);
-    return unpinnedVolumes(member).length > 0 ? member : [];
-  });
-}
-
 /**
  * The slots that share data with `first` on its node, directly or through others: each needs all its data on one node.
  */
-export function groupOf(first: Member, nodeId: string, withUnpinned: boolean, view: Reader): Map<Member, string[]> {
+export function groupOf(first: Member, nodeId: string, view: Reader): Map<Member, string[]> {
   const pins = storedPins(view);
   const sourcesOf = (member: Member) => {
-    if (!stays(member.service)) return unpinnedVolumes(member);
     const bound = boundBy(pins, nameOf(member.service), member.next);
     return bound.flatMap((found) => found.find((pin) => pin.nodeId === nodeId)?.source ?? []);
   };
@@ -67,7 +48,6 @@ export function groupOf(first: Member, nodeId: string, withUnpinned: boolean, vi
     const key = slotKey({ serviceId: service?.id ?? "", slot: pin.slot });
     if (service && stays(service)) others.set(key, memberOf(service, pin.slot, view));
   }
-  for (const member of withUnpinned ? unpinnedMembers(nodeId, view) : []) others.set(slotKey(member.next), member);
   others.delete(slotKey(first.next));
   const group = new Map([[first, sourcesOf(first)]]);
   for (const shared of group.values()) {

@@ -22,6 +22,7 @@ import type { MoveNodes } from "../../../volumes/move-status.ts";
 import { wasRestored } from "../../allocator/holdings.ts";
 import { ReconcileLoop } from "../../loop.ts";
 import { CopyTracker } from "../copies/tracker.ts";
+import { allPins } from "../pins/records.ts";
 import { surveyObstacle, unmanagedUser } from "./access.ts";
 import { endingOf, identitySetOf } from "./leftovers.ts";
 import { tasksToPrepare } from "./plan.ts";
@@ -108,7 +109,7 @@ export class VolumeMover {
   #consider(node: Node): void {
     const [cluster] = this.#store.view.all("cluster");
     const mayHaveMoved =
-      cluster && (cluster.volumePins.length + cluster.volumeMoves.length > 0 || wasRestored(cluster));
+      cluster && (allPins(this.#store.view).length + cluster.volumeMoves.length > 0 || wasRestored(cluster));
     if (mayHaveMoved && isReady(node) && (hasFeature(node, "volume-move") || reportsCopies(node)))
       this.#unasked.set(node.id, 0);
   }
@@ -226,11 +227,6 @@ export class VolumeMover {
       }
       case "show wait":
         return (stored) => ({ ...stored, awaitedJob: step.awaitedJob });
-      case "let go":
-        return (stored) => ({
-          ...stored,
-          unplacedSlots: stored.unplacedSlots.filter((key) => !step.slots.includes(key)),
-        });
       case "seal":
         await on(isMove(move) ? sourceNodeId : targetNodeId).seal({ id, volumes });
         return sealed;

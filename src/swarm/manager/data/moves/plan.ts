@@ -13,17 +13,18 @@ import type { Reader } from "../../../store/memory.ts";
 import { isAccessTask } from "../../../volumes/access.ts";
 import type { StoredMovePlan } from "../../../volumes/move-status.ts";
 import type { MoveRefusal } from "../../../volumes/move-views.ts";
-import { anonymousPaths, isBindPath, mountsOf } from "../../../volumes/storage.ts";
+import { anonymousPaths, isBindPath, mountsOf, storageName } from "../../../volumes/storage.ts";
 import { FilterPipeline } from "../../scheduler/filters.ts";
 import { NodeSet } from "../../scheduler/nodes.ts";
-import { boundBy, stays, storedPins } from "../pins/pins.ts";
+import { stays, staysByDefault, staysByRequest, uncoveredStorage } from "../pins/pinned.ts";
+import { boundBy, storedPins } from "../pins/pins.ts";
 import { book } from "../../scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../../tasks.ts";
-import { groupOf, type Member, memberLabel, memberOf, unpinnedVolumes } from "./members.ts";
+import { hasPinRecords } from "../pins/records.ts";
+import { groupOf, type Member, memberLabel, memberOf } from "./members.ts";
 import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "./record.ts";
 import { reinstatedTasks } from "./reinstate.ts";
 import { convertBind, pinCommandLine, placementAdvice, placementRemedies } from "./remedies.ts";
-import { hasOneReplica, olderManager, unpinnedHome } from "./unpinned.ts";
 
 export interface MoveSubject {
   /** Set if the move is stored already. */
@@ -32,7 +33,6 @@ export interface MoveSubject {
   readonly slot: bigint;
   /** Empty to check only what does not depend on the target. */
   readonly targetNodeId: string;
-  readonly withUnpinned?: boolean;
 }
 
 const refusal = (reason: string, ...commands: string[]): MoveRefusal => ({ reason, commands });
@@ -46,25 +46,6 @@ function pinnedSource(member: Member, bound: readonly VolumePin[]): string | Mov
   }
   if (nodeIds.includes("")) return refusal(`${memberLabel(member)} was released, and is waiting for a restore`);
   return nodeIds.length > 1 ? refusal(`${memberLabel(member)} has volumes on ${nodeIds.length} nodes`) : nodeId;
-}
-
-function unpinnedSource(member: Member, isAllowed: boolean, view: Reader): string | MoveRefusal {
-  const { service, tasks } = member;
-  if (!isAllowed || !hasOneReplica(service)) {
-    return refusal(`${nameOf(service)} is not pinned to its volumes`, pinCommandLine(service));
-  }
-  const home = unpinnedVolumes(member).length > 0 ? unpinnedHome(tasks, view) : undefined;
-  return home ?? refusal(`${memberLabel(member)} has not started with a local volume`);
-}
-
-function unpinnedRefusals(members: readonly Member[], sourceNodeId: string, view: Reader): MoveRefusal[] {
-  const unpinned = members.filter(({ service }) => !stays(service));
-  const older = unpinned.length > 0 ? olderManager(view) : undefined;
-  if (older) return [refusal(older)];
-  const isElsewhere = (task: Task) => isDesiredRunning(task) && isOnNode(task) && task.nodeId !== sourceNodeId;
-  return unpinned
-    .filter(({ tasks }) => tasks.some(isElsewhere))
-    .map((member) => refusal(`${memberLabel(member)} already has a task on another node`));
 }
 
 export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePlan {
@@ -85,8 +66,11 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
     warnings: [],
   });
   if (isGlobal(service)) return refused(refusal(`${name} is a global service, whose tasks cannot change their node`));
-  const { withUnpinned = false } = subject;
-  const bound = stays(service) ? boundBy(pins, name, first.next).flat() : [];
+  if (!stays(service)) return refused(refusal(`${name} is not pinned to its volumes`, pinCommandLine(service)));
+  if (staysByDefault(service) && !hasPinRecords(view)) {
+    return refused(refusal(`${name} has no pin until all managers have this version`, pinCommandLine(service)));
+  }
+  const bound = boundBy(pins, name, first.next).flat();
   if (bound.some(({ displaced }) => displaced)) {
     return refused(
       refusal(
@@ -95,10 +79,10 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
       ),
     );
   }
-  const sourceNodeId = stays(service) ? pinnedSource(first, bound) : unpinnedSource(first, withUnpinned, view);
+  const sourceNodeId = pinnedSource(first, bound);
   if (typeof sourceNodeId !== "string") return refused(sourceNodeId);
 
-  const group = groupOf(first, sourceNodeId, withUnpinned, view);
+  const group = groupOf(first, sourceNodeId, view);
   const volumes = [...new Set([...group.values()].flat())].filter((source) => !isBindPath(source)).sort();
   const source = view.get("node", sourceNodeId);
   const target = view.get("node", subject.targetNodeId);
@@ -112,7 +96,6 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
         return refusal(`${reason}${advice}`, ...commands);
       }),
     ),
-    ...unpinnedRefusals(members, sourceNodeId, view),
     ...otherUsers(sourceNodeId, volumes, members, view),
     ...otherMoves(subject, volumes, view),
     ...(source ? nodeRefusals(source, target, view) : [removedSource(first, bound[0]?.hostname || sourceNodeId)]),
@@ -155,8 +138,8 @@ function otherUsers(
   const users = view.tasksOfNode(nodeId).filter((task) => isOnNode(task) && volumeUsedBy(task, volumes));
   return [...Map.groupBy(users, ({ serviceId }) => serviceId)].flatMap(([id, [task]]) => {
     const service = view.get("service", id);
-    if (!service || !task || stays(service) || isAccessTask(task)) return [];
-    if (members.some((member) => member.service.id === id)) return [];
+    if (!service || !task || isAccessTask(task) || members.some((member) => member.service.id === id)) return [];
+    if (stays(service) && (hasPinRecords(view) || staysByRequest(service))) return [];
     const uses = `${nameOf(service)} also uses volume ${volumeUsedBy(task, volumes)}`;
     if (isGlobal(service) && isComposeService(service))
       return refusal(
@@ -191,7 +174,7 @@ function otherMoves({ id }: MoveSubject, volumes: readonly string[], view: Reade
 
 function removedSource(member: Member, name: string): MoveRefusal {
   const repin = `skein service repin ${memberLabel(member)} NODE  # if that host has rejoined as NODE`;
-  return refusal(`node ${name}, which has the data, was removed`, ...(stays(member.service) ? [repin] : []));
+  return refusal(`node ${name}, which has the data, was removed`, repin);
 }
 
 function nodeRefusals(source: Node, target: Node | undefined, view: Reader): MoveRefusal[] {
@@ -255,5 +238,8 @@ function leftBehind(member: Member): string[] {
       (path) => `${memberLabel(member)} gets an empty anonymous volume at ${path}, as at every restart`,
     ),
     ...binds.map(({ source }) => `${memberLabel(member)} reads the bind mount ${source}, which is not copied`),
+    ...uncoveredStorage(next, member.service).map(
+      ({ source }) => `${memberLabel(member)} writes to ${storageName(source)}, which is not copied`,
+    ),
   ];
 }

@@ -1,6 +1,6 @@
 /**
  * Reads and writes `VolumeMove` records, which describe moves, backup and restore jobs, and restores of old copies.
- * They are stored in the cluster object, so that one transaction changes a move and its pins. This module is pure.
+ * They are stored in the cluster object. This module is pure.
  */
 import { type Task, type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { pinnableStorageOf } from "../../../volumes/storage.ts";
@@ -23,7 +23,7 @@ export const isUnderWay = ({ phase }: VolumeMove): boolean =>
 
 /** Whether nothing is left to do or to observe. */
 export const hasEnded = (move: VolumeMove): boolean =>
-  move.sourceEnded && move.targetEnded && move.resumedAt !== undefined && move.unplacedSlots.length === 0;
+  move.sourceEnded && move.targetEnded && move.resumedAt !== undefined;
 
 export const isMove = ({ kind }: VolumeMove): boolean => kind === VolumeMove_Kind.MOVE;
 

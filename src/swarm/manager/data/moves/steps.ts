@@ -16,9 +16,9 @@ import { explicitTimeoutMs } from "../../../volumes/access.ts";
 import { isGone } from "../../../volumes/copies.ts";
 import { timestampMs } from "../../defaults.ts";
 import { byAge, createdAt } from "../../orchestrator/tasks/task.ts";
-import { stays } from "../pins/pins.ts";
-import { exitReason, isDesiredRunning, isLost, isOnNode, isOver, isRefused, stateOf } from "../../tasks.ts";
+import { exitReason, isLost, isOnNode, isOver, isRefused, stateOf } from "../../tasks.ts";
 import { awaitedNode } from "../copies/awaited.ts";
+import { stays } from "../pins/pinned.ts";
 import { jobFailure } from "./access.ts";
 import {
   blockingJobName,
@@ -31,7 +31,6 @@ import {
   slotKey,
   usersOf,
 } from "./record.ts";
-import { isPlacedAfter } from "./unpinned.ts";
 
 const { COPYING, STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 const { STOP, REPLACE } = VolumeMove_Kind;
@@ -49,8 +48,6 @@ export type MoveStep =
   | { readonly do: "show wait"; readonly awaitedJob: string }
   /** `skip end` is for a node that is gone, or has nothing to end. */
   | { readonly do: "end" | "skip end"; readonly role: MoveRole }
-  /** Removes these slots from `unplacedSlots`, so that the move no longer decides where they start. */
-  | { readonly do: "let go"; readonly slots: readonly string[] }
   | { readonly do: "resume"; readonly error: string };
 
 export interface MoveInputs {
@@ -65,8 +62,7 @@ export function stepsOf(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
     if (!isGone(view.get("node", move.targetNodeId))) return awaitedNode(view) ? [] : [{ do: "recover" }];
     return [{ do: "abort", reason: `node ${move.targetName} was removed` }];
   }
-  if (move.phase === COMMITTED || move.phase === ABORTED)
-    return [...ends(move, view), ...placements(move, view), ...resumption(move, inputs)];
+  if (move.phase === COMMITTED || move.phase === ABORTED) return [...ends(move, view), ...resumption(move, inputs)];
   if (isReinstate(move)) return reinstateSteps(move, inputs);
   const reason = reasonToAbort(move, inputs);
   if (reason) return [{ do: "abort", reason }];
@@ -128,7 +124,7 @@ function reasonToAbort(move: VolumeMove, { view, elapsed }: MoveInputs): string 
 function serviceChange(move: VolumeMove, view: Reader): string | undefined {
   const service = view.get("service", move.serviceId);
   if (!service) return `service ${move.serviceName} was removed`;
-  return stays(service) || move.withUnpinned ? undefined : `service ${move.serviceName} is no longer pinned`;
+  return stays(service) ? undefined : `service ${move.serviceName} is no longer pinned`;
 }
 
 /**
@@ -144,15 +140,6 @@ function ends(move: VolumeMove, view: Reader): MoveStep[] {
     do: move.kind !== STOP && !isGone(view.get("node", nodeIdOf(move, role))) ? "end" : "skip end",
     role,
   }));
-}
-
-function placements(move: VolumeMove, view: Reader): MoveStep[] {
-  const slots = move.unplacedSlots.filter((key) => {
-    const [serviceId = ""] = key.split(".");
-    const live = view.tasksOfService(serviceId).filter((task) => slotKey(task) === key && isDesiredRunning(task));
-    return live.every((task) => isPlacedAfter(move, task));
-  });
-  return slots.length > 0 ? [{ do: "let go", slots }] : [];
 }
 
 /** Records when the stopped slots run again, or why they do not. */

@@ -16,6 +16,7 @@ import { refusalText } from "../../../volumes/move-status.ts";
 import type { PassStatus, UnfinishedTransfer } from "../../../volumes/transfers.ts";
 import { evict } from "../../orchestrator/evict.ts";
 import { isDesiredRunning } from "../../tasks.ts";
+import { allPins } from "../pins/records.ts";
 import { failJob, isStillPinned, unmanagedUser } from "./access.ts";
 import { committed, committedEarlier } from "./commit.ts";
 import { planVolumeMove } from "./plan.ts";
@@ -32,7 +33,6 @@ import {
   writeMove,
 } from "./record.ts";
 import { reinstatedTasks, reinstateObstacle } from "./reinstate.ts";
-import { allPins } from "../pins/pins.ts";
 
 const { STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 
@@ -44,8 +44,7 @@ const SHORT_PASS_MS = 2_000;
 
 /** Stores a move that an operator has requested. The checks are repeated, since the store may have changed. */
 export function beginMove(tx: Transaction, request: VolumeMove, wall: number): void {
-  const { id, serviceId, slot, targetNodeId, maxDowntimeMs, verifyFull, totalBytes, withUnpinned, discardNested } =
-    request;
+  const { id, serviceId, slot, targetNodeId, maxDowntimeMs, verifyFull, totalBytes, discardNested } = request;
   const { refusals, sourceNodeId, volumes } = planVolumeMove(request, tx);
   if (refusals.length > 0) throw conflict(refusalText(refusals));
   const move = create(VolumeMoveSchema, {
@@ -56,7 +55,7 @@ export function beginMove(tx: Transaction, request: VolumeMove, wall: number): v
     maxDowntimeMs,
     verifyFull,
     totalBytes,
-    withUnpinned,
+
     discardNested,
     sourceNodeId,
     volumes: [...volumes],
@@ -150,8 +149,7 @@ export function stopped(tx: Transaction, move: VolumeMove, wall: number): Volume
   if (users.some((task) => isJobTask(task, tx))) return move;
   for (const task of users) evict(tx, task, "volume move", wall);
   const stoppedSlots = [...new Set([...restarts, ...users].map(slotKey))];
-  const unplacedSlots = move.withUnpinned ? stoppedSlots : [];
-  return { ...move, phase: STOPPING, stoppedSlots, unplacedSlots, stoppedAt: timestampFromMs(wall) };
+  return { ...move, phase: STOPPING, stoppedSlots, stoppedAt: timestampFromMs(wall) };
 }
 
 /** Resolves a RECOVERING move with the `outcome` that its target has reported. */

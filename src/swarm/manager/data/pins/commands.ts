@@ -2,16 +2,19 @@
  * Implements `skein service pin` and `unpin`. The setting is stored outside the spec, so a deploy does not reset it,
  * and it passes from a removed service to the next service with the same name.
  */
-import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, Cluster, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../status/names.ts";
+import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
-import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
-import { allPins, canBePinned, MAX_PINS, pinnedBy, stays } from "./pins.ts";
-import { twinWait, writerInputs } from "../writers/writers.ts";
 import { isGlobal } from "../../tasks.ts";
 import { rpcError } from "../../control/errors.ts";
+import { areApart } from "../writers/admission.ts";
+import { claimsOf, commonStorage, hasSameVariables } from "../writers/programs.ts";
+import { requirePinRecords } from "./before-migration.ts";
 import { formerNameOf } from "./inheritance.ts";
-import { writeService } from "./changes.ts";
+import { writeService, MAX_LEFTOVER_PINS } from "./changes.ts";
+import { canBePinned, stays, allowsMultipleWriters, isPinTurnedOff, modelTask, staysByRequest } from "./pinned.ts";
+import { allPins } from "./records.ts";
 
 export function pinService(tx: Transaction, id: string, wall: number, multipleWriters = false): void {
   const service = tx.get("service", id);
@@ -23,68 +26,77 @@ export function pinService(tx: Transaction, id: string, wall: number, multipleWr
     throw rpcError("InvalidArgument", `service ${nameOf(service)} cannot be pinned: ${why}`);
   }
   if (service.pinned && service.multipleWriters === multipleWriters) return;
-  writeService(tx, service, { ...service, pinned: true, multipleWriters }, wall);
+  writeService(tx, service, { ...service, pinned: true, unpinned: false, multipleWriters }, wall);
 }
 
 /** `ref` is a service's ID, or the name of a removed one. */
 export function unpinService(tx: Transaction, ref: string, wall: number): void {
   const service = tx.get("service", ref);
-  const wasRemembered = forgetName(tx, service ? nameOf(service) : ref);
-  if (!service && !wasRemembered) throw rpcError("NotFound", `service ${ref} not found`);
-  if (service?.pinned) writeService(tx, service, { ...service, pinned: false, multipleWriters: false }, wall);
-  else if (service && pinnedBy(service).includes("label")) {
-    throw rpcError(
-      "FailedPrecondition",
-      `service ${nameOf(service)} is pinned by its label skein.placement.stay: remove that from its stack file`,
-    );
+  if (!service) {
+    if (!isRemovedPinned(ref, tx.all("cluster")[0], allPins(tx)))
+      throw rpcError("NotFound", `service ${ref} not found`);
+    requirePinRecords(tx);
+    rememberName(tx, ref, { pinned: false, multipleWriters: false, unpinned: true });
+    return;
   }
+  const after = { ...service, pinned: false, multipleWriters: false };
+  // A leader of 0.6 would ignore the command, and obey the label.
+  if (stays(after)) requirePinRecords(tx);
+  if (stays(service)) writeService(tx, service, { ...after, unpinned: stays(after) }, wall);
 }
 
-/** Remembers that a removed service was pinned, for the next service with its name. */
-export function rememberPin(tx: Transaction, service: Service): void {
+/** Whether a service of this name, which does not exist, was pinned. */
+export const isRemovedPinned = (name: string, cluster: Cluster | undefined, pins: readonly VolumePin[]): boolean =>
+  cluster?.pinnedServiceNames.includes(name) === true || pins.some(({ serviceName }) => serviceName === name);
+
+type PinCommands = Pick<Service, "pinned" | "multipleWriters" | "unpinned">;
+const noCommands: PinCommands = { pinned: false, multipleWriters: false, unpinned: false };
+
+function rememberName(tx: Transaction, name: string, { pinned, multipleWriters, unpinned }: PinCommands): void {
   const [cluster] = tx.all("cluster");
-  if (!cluster || !service.pinned) return;
-  const others = cluster.pinnedServiceNames.filter((name) => name !== nameOf(service));
-  const pinnedServiceNames = [...others, nameOf(service)].slice(-MAX_PINS);
-  const multipleWriterNames = cluster.multipleWriterNames.filter((name) => others.includes(name));
-  if (service.multipleWriters) multipleWriterNames.push(nameOf(service));
-  tx.update("cluster", { ...cluster, pinnedServiceNames, multipleWriterNames });
+  if (!cluster) return;
+  const edited = (names: readonly string[], isListed: boolean) =>
+    [...names.filter((other) => other !== name), ...(isListed ? [name] : [])].slice(-MAX_LEFTOVER_PINS);
+  tx.update("cluster", {
+    ...cluster,
+    pinnedServiceNames: edited(cluster.pinnedServiceNames, pinned),
+    multipleWriterNames: edited(cluster.multipleWriterNames, multipleWriters),
+    unpinnedServiceNames: edited(cluster.unpinnedServiceNames, unpinned),
+  });
+}
+
+/** Remembers the commands that a removed service was given, for the next service with its name. */
+export function rememberPin(tx: Transaction, service: Service): void {
+  if (service.pinned || service.unpinned) rememberName(tx, nameOf(service), service);
 }
 
 /**
- * Whether the service has a twin (see `scheduler/writers.ts`) that was pinned by the command. Unlike a label, that pin
- * is not in the stack file, so a service that is renamed there would lose it.
+ * Whether the service is a copy of one that was pinned by the command. Unlike a label, that pin is not in the stack
+ * file, so a service that is renamed there would lose it.
  */
-function hasTwinPinnedByCommand(tx: Transaction, service: Service): boolean {
-  if (stays(service)) return false;
-  const asPinned = { ...service, pinned: true };
-  const pins = allPins(tx).filter(({ serviceName }) => serviceName !== nameOf(service));
-  const services = () => tx.all("service").filter(({ pinned }) => pinned);
-  return twinWait(nextTaskOf(asPinned, 1n), asPinned, { ...writerInputs(tx, pins), services }) !== undefined;
-}
-
-/** Takes over the pin of a removed service that the new one continues under any name, or of a twin that it would start beside. */
-export function inheritPin(tx: Transaction, service: Service): Pick<Service, "pinned" | "multipleWriters"> {
-  const { pinnedServiceNames = [], multipleWriterNames = [] } = tx.all("cluster")[0] ?? {};
-  if (!canBePinned(service)) return { pinned: false, multipleWriters: false };
-  const name = forgetName(tx, nameOf(service))
-    ? nameOf(service)
-    : stays(service)
-      ? undefined
-      : formerNameOf(service, tx);
-  const pinned = name !== undefined && pinnedServiceNames.includes(name);
-  return {
-    pinned: pinned || hasTwinPinnedByCommand(tx, service),
-    multipleWriters: pinned && multipleWriterNames.includes(name),
-  };
-}
-
-function forgetName(tx: Transaction, name: string): boolean {
-  const [cluster] = tx.all("cluster");
-  if (!cluster?.pinnedServiceNames.includes(name)) return false;
-  tx.update("cluster", {
-    ...cluster,
-    pinnedServiceNames: cluster.pinnedServiceNames.filter((pinnedName) => pinnedName !== name),
+function copiesPinnedService(service: Service, view: Reader): boolean {
+  const own = modelTask(service);
+  return view.all("service").some((other) => {
+    const source = other.pinned && !allowsMultipleWriters(other) && commonStorage(own, modelTask(other));
+    return source && hasSameVariables(own, modelTask(other)) && !areApart(service, other, source, view);
   });
-  return true;
+}
+
+/** Takes over the commands of a removed service of the same name, or the pin of one that the new service continues or copies. */
+export function inheritPin(tx: Transaction, service: Service): PinCommands {
+  const { pinnedServiceNames = [], multipleWriterNames = [], unpinnedServiceNames = [] } = tx.all("cluster")[0] ?? {};
+  if (!canBePinned(service)) return noCommands;
+  const commandsOf = (name: string): PinCommands => {
+    const pinned = pinnedServiceNames.includes(name);
+    return { ...noCommands, pinned, multipleWriters: pinned && multipleWriterNames.includes(name) };
+  };
+  const own = { ...commandsOf(nameOf(service)), unpinned: unpinnedServiceNames.includes(nameOf(service)) };
+  if (own.pinned || own.unpinned) {
+    rememberName(tx, nameOf(service), noCommands);
+    return own;
+  }
+  if (staysByRequest(service) || isPinTurnedOff(service) || claimsOf(modelTask(service)).length === 0)
+    return noCommands;
+  const former = commandsOf(formerNameOf(service, tx) ?? "");
+  return former.pinned ? former : { ...noCommands, pinned: copiesPinnedService(service, tx) };
 }

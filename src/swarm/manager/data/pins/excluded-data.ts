@@ -4,14 +4,7 @@
  * pure.
  */
 import { create } from "@bufbuild/protobuf";
-import {
-  type Cluster,
-  type Node,
-  type Service,
-  type Task,
-  TaskSchema,
-  type VolumePin,
-} from "#proto/docker/swarmkit/objects_pb.js";
+import { type Node, type Service, type Task, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
@@ -19,18 +12,17 @@ import { nameOf, nodeNameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { storageName } from "../../../volumes/storage.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { hasStarted } from "../placement/predecessor.ts";
-import { pinnedSources, stays } from "./pins.ts";
-import { isDesiredRunning, isJob } from "../../tasks.ts";
+import { stays } from "./pinned.ts";
+import { pinnedSources } from "./pins.ts";
+import { isDesiredRunning, isJob, hasStarted } from "../../tasks.ts";
 import type { OrchestratorInputs } from "../../orchestrator/inputs.ts";
+import { allPins } from "./records.ts";
 
-export type PinInputs = Pick<OrchestratorInputs, "service" | "node"> & {
-  readonly cluster: Pick<Cluster, "volumePins"> | undefined;
-};
+export type PinInputs = Pick<OrchestratorInputs, "service" | "node" | "pins">;
 
 export const pinInputs = (service: Service, view: Reader): PinInputs => ({
   service,
-  cluster: view.all("cluster")[0],
+  pins: () => allPins(view),
   node: (id) => view.get("node", id),
 });
 
@@ -46,8 +38,8 @@ const pinsBySlot = memoize((pins: readonly VolumePin[]) =>
 );
 
 /** The slot's own pins, limited to the storage that the service's current spec mounts. */
-export function mountedPins(slot: bigint, { service, cluster }: PinInputs): VolumePin[] {
-  const pins = cluster && pinsBySlot(cluster.volumePins).get(`${nameOf(service)}.${slot}`);
+export function mountedPins(slot: bigint, { service, pins: swarmPins }: PinInputs): VolumePin[] {
+  const pins = pinsBySlot(swarmPins()).get(`${nameOf(service)}.${slot}`);
   if (!pins) return [];
   const { task: spec = {}, annotations: serviceAnnotations = {} } = service.spec ?? {};
   const sources = pinnedSources(create(TaskSchema, { serviceId: service.id, slot, spec, serviceAnnotations }));
@@ -85,9 +77,9 @@ export function dataWait(task: Task, world: PinInputs): ExcludedData | undefined
 }
 
 /** Whether the task's slot was released from its data while the spec has a constraint that the task lacks. */
-export function isReleasedForUpdate(task: Task, { service, cluster }: PinInputs): boolean {
+export function isReleasedForUpdate(task: Task, { service, pins: swarmPins }: PinInputs): boolean {
   if (!stays(service) || task.slot === 0n || pinnedSources(task).length === 0) return false;
-  const pins = cluster && pinsBySlot(cluster.volumePins).get(`${nameOf(service)}.${task.slot}`);
+  const pins = pinsBySlot(swarmPins()).get(`${nameOf(service)}.${task.slot}`);
   if (pins?.some(({ nodeId }) => nodeId !== "")) return false;
   const own = task.spec?.placement?.constraints ?? [];
   return (service.spec?.task?.placement?.constraints ?? []).some((constraint) => !own.includes(constraint));

@@ -9,14 +9,16 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import { isComposeService } from "../../../specs/compose-services.ts";
 import { isGeneratedHostname, mayInspectItself } from "../../../specs/generated-hostname.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
+import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { expandedSource, mountsOf } from "../../../volumes/storage.ts";
-import { writePins } from "./changes.ts";
 import { ReconcileLoop } from "../../loop.ts";
 import { lastStarted } from "../../orchestrator/tasks/task.ts";
-import { allPins, serviceName, stays } from "./pins.ts";
+import { stays } from "./pinned.ts";
+import { pinsOfName } from "./pins.ts";
+import { writePins, allPins } from "./records.ts";
 
 const keepsHostnames = (service: Service): boolean => stays(service) && isComposeService(service);
 
@@ -34,8 +36,8 @@ function generatedHostnameOf(task: Task | undefined): string {
   return isGeneratedHostname(name) ? name : "";
 }
 
-const pinsOfService = (service: Service, view: Reader): VolumePin[] =>
-  keepsHostnames(service) ? allPins(view).filter((pin) => pin.serviceName === serviceName(service)) : [];
+const pinsOfService = (service: Service, view: Reader): readonly VolumePin[] =>
+  keepsHostnames(service) ? pinsOfName(nameOf(service), view) : [];
 
 /** The host name for a task that is being assigned, or "" if the spec or the node decides. */
 export function keptHostnameFor(task: Task, service: Service, view: Reader): string {

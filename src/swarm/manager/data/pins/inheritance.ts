@@ -7,21 +7,12 @@ import { nameOf } from "../../../status/names.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { isBindPath } from "../../../volumes/storage.ts";
 import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
-import { allPins, ownsVolume, stays, withinLimit } from "./pins.ts";
-import {
-  allTwinPairs,
-  commonMount,
-  hasEverStarted,
-  modelTask,
-  twinPairOf,
-  successorKey,
-  twinStorage,
-  writerInputs,
-  writtenStorage,
-} from "../writers/writers.ts";
-import { writePins } from "./changes.ts";
+import { successorKey, writtenStorage, commonStorage } from "../writers/programs.ts";
+import { stays, modelTask } from "./pinned.ts";
+import { ownsVolume, hasEverStarted, excludesNode } from "./pins.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { allPins, writePins } from "./records.ts";
 
 function setSuccessorKeys(tx: Transaction, name: string, keyOf: (pin: VolumePin) => string): void {
   writePins(
@@ -47,31 +38,30 @@ export function formerNameOf(service: Service, view: Reader): string | undefined
 
 /**
  * Copies the pins of removed services to `heir`. Unrelated services often bind the same path, so a bind mount's pin is
- * inherited only from the twin `twinName` (see `scheduler/writers.ts`).
+ * inherited only from the service `formerName`, which `heir` continues or has waited for.
  */
-function inheritVolumePins(tx: Transaction, heir: Service, twinName?: string): void {
+function inheritVolumePins(tx: Transaction, heir: Service, formerName?: string): void {
   const name = nameOf(heir);
   // A removed service has one successor.
-  if (twinName !== undefined) setSuccessorKeys(tx, twinName, () => "");
+  if (formerName !== undefined) setSuccessorKeys(tx, formerName, () => "");
   const pins = allPins(tx);
   const inherited: VolumePin[] = [];
   for (const [source, named] of Map.groupBy(pins, (pin) => pin.source)) {
     const owned = named.filter(({ serviceName }) =>
-      isBindPath(source) ? serviceName === twinName : serviceName !== name && ownsVolume(named, serviceName),
+      isBindPath(source) ? serviceName === formerName : serviceName !== name && ownsVolume(named, serviceName),
     );
     if (owned.some(({ serviceName }) => tx.byName("service", serviceName))) continue;
     const slots = new Set(named.filter(({ serviceName }) => serviceName === name).map(({ slot }) => slot));
     // A service that only followed the removed one's pins, such as a sidecar, does not become the owner.
     if (slots.size > 0 && !ownsVolume(named, name)) continue;
     for (const pin of owned.toReversed()) {
-      if (pin.provisional || slots.has(pin.slot)) continue;
+      if (pin.provisional || slots.has(pin.slot) || excludesNode(modelTask(heir), pin, tx)) continue;
       if (!writtenStorage(nextTaskOf(heir, pin.slot)).some((storage) => storage.source === source)) continue;
       slots.add(pin.slot);
       inherited.push({ ...pin, serviceName: name, inherited: true, predatesService: true, successorKey: "" });
     }
   }
-  // If the pin limit leaves no space for the copies, the service still follows the removed one's pins.
-  if (inherited.length > 0) writePins(tx, withinLimit([...pins, ...inherited.toReversed()], tx) ?? pins);
+  if (inherited.length > 0) writePins(tx, [...pins, ...inherited.toReversed()]);
 }
 
 /** Gives a new service the pins that removed services have left. Call this once the service is stored. */
@@ -83,17 +73,14 @@ export function adoptEarlierPins(tx: Transaction, service: Service): void {
   if (stays(service)) inheritVolumePins(tx, service, formerNameOf(service, tx));
 }
 
-/** Passes a removed service's pins to any twin that has been waiting to start. Call this after the removal. */
+/** Passes a removed service's pins to any service with its program that has been waiting to start. Call this after the removal. */
 export function passOnPins(tx: Transaction, removed: Service): void {
   if (!allPins(tx).some(({ serviceName }) => serviceName === nameOf(removed))) return;
   if (stays(removed)) {
     setSuccessorKeys(tx, nameOf(removed), ({ slot, source }) => successorKey(nextTaskOf(removed, slot), source));
   }
   for (const service of tx.all("service").filter(stays)) {
-    const sharedStorage = twinPairOf(allTwinPairs(tx), service.id, removed.id) ? commonMount : twinStorage;
-    const isTwin = sharedStorage(modelTask(service), modelTask(removed)) !== undefined;
-    if (isTwin && !hasEverStarted(service, writerInputs(tx, allPins(tx)))) {
-      inheritVolumePins(tx, service, nameOf(removed));
-    }
+    const hasSameProgram = commonStorage(modelTask(service), modelTask(removed)) !== undefined;
+    if (hasSameProgram && !hasEverStarted(service, tx)) inheritVolumePins(tx, service, nameOf(removed));
   }
 }

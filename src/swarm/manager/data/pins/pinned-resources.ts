@@ -20,16 +20,16 @@ import type { Reader } from "../../../store/memory.ts";
 import { expandedSource, isBindPath, pinnableStorageOf } from "../../../volumes/storage.ts";
 import { specsInUse } from "../../jobs/record.ts";
 import { isUpdatePaused, isUpdateUnderWay } from "../../orchestrator/updates/update-status.ts";
-import { allPins, stays } from "./pins.ts";
 import { isDesiredRunning, isLost } from "../../tasks.ts";
 import { allMoves, isUnderWay } from "../moves/record.ts";
+import { stays, needsSingleWriter } from "./pinned.ts";
+import { pinsOfName } from "./pins.ts";
+import { allPins } from "./records.ts";
 import { pinnedDirectories } from "./start-checks.ts";
-import { needsSingleWriter } from "../writers/writers.ts";
 
 const indexOf = memoize((pins: readonly VolumePin[]) => ({
   byNode: Map.groupBy(pins, ({ nodeId, releasedFrom }) => nodeId || releasedFrom),
   byHostname: Map.groupBy(pins, ({ hostname }) => hostname),
-  byService: Map.groupBy(pins, ({ serviceName }) => serviceName),
 }));
 
 /**
@@ -98,12 +98,15 @@ export function pinnedResources(node: Node, view: Reader): PinnedResources {
   });
 }
 
-/** The nodes whose resources may differ after a change of the service. */
-export function nodesWithPinsOf(service: Service, view: Reader): string[] {
-  const pins = indexOf(allPins(view)).byService.get(nameOf(service));
-  if (!pins) return [];
+/** The nodes whose resources may differ after a change of these pins. */
+export function nodesWithPins(pins: readonly VolumePin[], view: Reader): string[] {
   const names = new Set(pins.flatMap(({ nodeId, releasedFrom, hostname }) => [nodeId || releasedFrom, hostname]));
   return view
     .all("node")
     .flatMap(({ id, description }) => (names.has(id) || names.has(description?.hostname ?? id) ? id : []));
 }
+
+export const nodesWithPinsOf = (service: Service, view: Reader): string[] => {
+  const pins = pinsOfName(nameOf(service), view);
+  return pins.length > 0 ? nodesWithPins(pins, view) : [];
+};

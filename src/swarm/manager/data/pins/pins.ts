@@ -1,8 +1,7 @@
 /**
- * Volume pins. A pin records the node on which a slot has a volume or a bind mount (its "source"), so that the slot's
- * tasks run only there. A service is pinned by `skein service pin` or the label `skein.placement.stay`. The pins are
- * stored in the cluster object and refer to volumes and services by name, so they outlast tasks, services, nodes and
- * leaders. This module is pure.
+ * A pin records the node on which a slot has a volume or a bind mount (its "source"), so that the slot's tasks run only
+ * there. Pins refer to volumes and services by name, so they outlast tasks, services, nodes and leaders. This module is
+ * pure.
  *
  * A pin is provisional from a task's assignment until it has started, so that services which share a volume are placed
  * together.
@@ -16,41 +15,18 @@ import {
   VolumeIdentitySchema,
   type VolumePin,
   VolumePinSchema,
+  NodeSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
-import { type Annotations, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { memoize } from "../../../../base/collections/memo.ts";
 import { labelValue } from "../../../../base/labels/values.ts";
-import { isOneOff } from "../../../specs/one-off.ts";
+import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
-import { accessOf } from "../../../volumes/access.ts";
 import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf } from "../../../volumes/storage.ts";
-import { isDesiredRunning, isGlobal, isLost, isOnNode } from "../../tasks.ts";
-import { hasStarted } from "../placement/predecessor.ts";
-
-/** Bounds the cluster object, which is rewritten with each new pin. */
-export const MAX_PINS = 5_000;
-
-export const serviceName = (service: Service): string => service.spec?.annotations?.name ?? "";
-
-/** A global service's tasks never move, and a one-off or a job with `skein.volume.access` only follows the pins of others. */
-export const canBePinned = (service: Service): boolean =>
-  !isGlobal(service) && accessOf(service.spec?.annotations) === "none" && !isOneOff(service.spec?.annotations);
-
-export const hasPinLabel = (annotations: Annotations | undefined): boolean =>
-  labelValue(annotations?.labels, "skein.placement.stay") === "true";
-
-/** How a service was pinned: by `skein service pin`, or by the label `skein.placement.stay`. */
-export type PinOrigin = "command" | "label";
-
-/** What pins a service. Uses its current labels, since changing one replaces no task. */
-export function pinnedBy(service: Service): PinOrigin[] {
-  if (!canBePinned(service)) return [];
-  const origins: PinOrigin[] = service.pinned ? ["command"] : [];
-  if (hasPinLabel(service.spec?.annotations)) origins.push("label");
-  return origins;
-}
-
-/** Whether the service is pinned, so that its slots stay on the nodes that have their data. */
-export const stays = (service: Service): boolean => pinnedBy(service).length > 0;
+import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { isDesiredRunning, isLost, isOnNode, hasStarted } from "../../tasks.ts";
+import { coveredStorage, stays } from "./pinned.ts";
+import { allPins } from "./records.ts";
 
 export const placeOfPin = (pin: Pick<VolumePin, "nodeId" | "slot" | "serviceName">): string =>
   `${pin.nodeId} ${pin.slot} ${pin.serviceName}`;
@@ -60,8 +36,6 @@ export function placeOfTask({ nodeId, slot, serviceId, serviceAnnotations }: Tas
   const annotations = view.get("service", serviceId)?.spec?.annotations ?? serviceAnnotations;
   return placeOfPin({ nodeId, slot, serviceName: annotations?.name ?? "" });
 }
-
-export const allPins = (view: Reader): readonly VolumePin[] => view.all("cluster")[0]?.volumePins ?? [];
 
 /** The pins in force. A provisional one lapses when its task has ended or was lost without starting. */
 export function storedPins(view: Reader): readonly VolumePin[] {
@@ -148,42 +122,64 @@ export const requiredData = (bound: readonly VolumePin[][], nodeId: string): Vol
   });
 
 /** The pins with this task's slot pinned to `node`; the same array if it already is. */
-export function withPins(pins: readonly VolumePin[], name: string, task: Task, node: Node): readonly VolumePin[] {
+export function withPins(
+  pins: readonly VolumePin[],
+  service: Service,
+  task: Task,
+  node: Node,
+  fields: Partial<Pick<VolumePin, "provisional" | "precedes">> = {},
+): readonly VolumePin[] {
+  const serviceName = nameOf(service);
+  const { slot } = task;
   let result = pins;
-  for (const source of pinnedSources(task)) {
-    const at = result.findIndex((pin) => pin.source === source && pin.serviceName === name && pin.slot === task.slot);
+  for (const { source } of coveredStorage(task, service)) {
+    const at = result.findIndex((pin) => pin.source === source && pin.serviceName === serviceName && pin.slot === slot);
     if (result[at]?.nodeId === node.id) continue;
-    const hostname = node.description?.hostname ?? "";
     const pin = create(VolumePinSchema, {
       source,
-      serviceName: name,
-      slot: task.slot,
+      serviceName,
+      slot,
       nodeId: node.id,
-      hostname,
+      hostname: node.description?.hostname ?? "",
       provisional: !confirmsPins(task),
       checkId: result.find((other) => other.source === source && other.nodeId === node.id)?.checkId ?? task.id,
+      ...fields,
     });
     result = at < 0 ? [...result, pin] : result.with(at, pin);
   }
   return result;
 }
 
+export const pinsByService = memoize((pins: readonly VolumePin[]) => Map.groupBy(pins, (pin) => pin.serviceName));
+
+export const pinsOfName = (name: string, view: Reader): readonly VolumePin[] =>
+  pinsByService(allPins(view)).get(name) ?? [];
+
+/** The slots that a pinned service fills before the others, and removes after them. The rest count from 1. */
+export function precedingSlots(service: Service, view: Reader): bigint[] {
+  const pins = stays(service) ? pinsOfName(nameOf(service), view) : [];
+  return [...new Set(pins.flatMap((pin) => (pin.precedes ? pin.slot : [])))].sort((a, b) => Number(a - b));
+}
+
+export const hasEverStarted = (service: Service, view: Reader): boolean =>
+  pinsOfName(nameOf(service), view).some((pin) => !pin.provisional && !pin.predatesService) ||
+  view.tasksOfService(service.id).some((task) => task.predecessor || (hasStarted(task) && !task.status?.held));
+
+/** Whether a task's constraints keep it off a pin's node. Of a removed node, only the ID and the host name are known. */
+export function excludesNode(task: Task, { nodeId, hostname }: Pick<VolumePin, "nodeId" | "hostname">, view: Reader) {
+  const constraints = constraintsOf(task.spec) ?? [];
+  const node = view.get("node", nodeId);
+  if (node) return !meets(node, constraints);
+  const byName = constraints.filter(({ key }) => /^node\.(id|hostname)$/i.test(key));
+  return nodeId !== "" && !meets(create(NodeSchema, { id: nodeId, description: { hostname } }), byName);
+}
+
 /** Pins name their service, so they must follow a rename. */
 export function renamedPins(pins: readonly VolumePin[], before: Service, after: Service): readonly VolumePin[] {
-  const oldName = serviceName(before);
-  const name = serviceName(after);
+  const oldName = nameOf(before);
+  const name = nameOf(after);
   if (oldName === name || !stays(after) || !pins.some((pin) => pin.serviceName === oldName)) return pins;
   return pins
     .filter((pin) => pin.serviceName !== name)
     .map((pin) => (pin.serviceName === oldName ? { ...pin, serviceName: name } : pin));
 }
-
-/** Drops the oldest pins of removed services until the limit is met; undefined if it cannot be. */
-export function withinLimit(pins: readonly VolumePin[], view: Reader): readonly VolumePin[] | undefined {
-  let excess = pins.length - MAX_PINS;
-  if (excess <= 0) return pins;
-  const kept = pins.filter((pin) => view.byName("service", pin.serviceName) !== undefined || excess-- <= 0);
-  return kept.length <= MAX_PINS ? kept : undefined;
-}
-
-export const PINS_FULL = `too many pinned volumes: the limit is ${MAX_PINS}`;

@@ -30,8 +30,10 @@ import {
 } from "../../../volumes/storage.ts";
 import { isDesiredRunning, isOnNode, stateOf } from "../../tasks.ts";
 import { referenceTo } from "../copies/advice.ts";
-import { allPins, stays } from "./pins.ts";
-import { hasEverStarted, mustWriteAlone, possibleWriters, writerInputs } from "../writers/writers.ts";
+import { possibleWriters } from "../writers/aliases.ts";
+import { stays, mustWriteAlone } from "./pinned.ts";
+import { hasEverStarted } from "./pins.ts";
+import { allPins } from "./records.ts";
 
 /** Bounds a task on a node with many databases of one image. Those that would hold the task are never left out. */
 const MAX_NEAR_TWINS = 16;
@@ -87,7 +89,7 @@ export const startCheckFor = (task: Task, service: Service, node: Node, view: Re
     possibleTwins: possibleTwins(task, service, node, view),
     needsSingleWriter: mustWriteAlone(task, service),
     isProvisional: hasOnlyProvisionalPins(task, node, allPins(view)),
-    isFirstStart: !hasEverStarted(service, writerInputs(view, allPins(view))),
+    isFirstStart: !hasEverStarted(service, view),
     override: `skein service repin --force ${nameOf(service)}.${task.slot} ${referenceTo(node, view)}`,
   });
 

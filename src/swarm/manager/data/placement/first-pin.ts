@@ -14,10 +14,13 @@ import {
   describeUnanswered,
   searchedVolumes,
   type VolumeSearchResult,
+  volumeNameOnNode,
 } from "../../../volumes/volume-search.ts";
 import { isDesiredRunning } from "../../tasks.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { allows, boundBy, sharesVolumesWithReplicas } from "../pins/pins.ts";
+import { plainVolumes, staysByDefault } from "../pins/pinned.ts";
+import { allows, sharesVolumesWithReplicas } from "../pins/pins.ts";
+import type { Binding } from "./binding.ts";
 
 export interface FirstPinChoice {
   /** Why the operator has to choose. */
@@ -29,10 +32,10 @@ export interface FirstPinChoice {
 }
 
 /** Whether the slot has no pin of its own, and a local volume that no other slot's pin locates for it. */
-export function needsVolumeSearch(task: Task, name: string, pins: readonly VolumePin[]): boolean {
-  const bound = boundBy(pins, name, task).flat();
-  if (bound.some((pin) => pin.serviceName === name && pin.slot === task.slot)) return false;
-  return searchedVolumes(task).some(({ source }) => !bound.some((pin) => pin.source === source));
+export function needsVolumeSearch({ model, bound }: Binding, name: string): boolean {
+  const pins = bound.flat();
+  if (pins.some((pin) => pin.serviceName === name && pin.slot === model.slot)) return false;
+  return searchedVolumes(model).some(({ source }) => !pins.some((pin) => pin.source === source));
 }
 
 /** Returns the slots that compete for the same copies, in their order. */
@@ -40,33 +43,25 @@ function competingSlots(task: Task, service: Service, pins: readonly VolumePin[]
   // Whichever of these replicas is placed first must take the copy, because the others follow it.
   if (sharesVolumesWithReplicas(task)) return [task.slot];
   const volumeNames = (other: Task) => JSON.stringify(searchedVolumes(other).map(({ source }) => source));
-  const wanted = volumeNames(task);
+  const wanted = volumeNames(view.get("task", task.id) ?? task);
+  const pinned = new Set(pins.flatMap((pin) => (pin.serviceName === nameOf(service) ? pin.slot : [])));
   const others = view
     .tasksOfService(service.id)
-    .filter((other) => other.nodeId === "" && isDesiredRunning(other) && volumeNames(other) === wanted)
-    .filter((other) => needsVolumeSearch(other, nameOf(service), pins));
+    .filter((other) => other.nodeId === "" && isDesiredRunning(other) && !pinned.has(other.slot))
+    .filter((other) => volumeNames(other) === wanted);
   return [...new Set([task, ...others].map(({ slot }) => slot))].sort((a, b) => Number(a - b));
 }
 
-/**
- * Whether a copy was abandoned when its pin was released. Managers before 0.5 did not record releases, so this is
- * inferred: the swarm once pinned this copy, and a volume of the same name is pinned now.
- */
-const wasLeftBehind = (volume: string, node: Node, pins: readonly VolumePin[]): boolean =>
-  node.volumeCopies.some(({ name }) => name === volume) &&
-  pins.some(({ source, checkId }) => source === volume && checkId === "");
-
 export function chooseFirstPin(
-  task: Task,
+  { model: task, bound }: Binding,
   service: Service,
   result: VolumeSearchResult,
   pins: readonly VolumePin[],
   view: Reader,
 ): FirstPinChoice {
-  const bound = boundBy(pins, nameOf(service), task);
   const found = candidateCopies(task, result, pins, view.all("cluster")[0]?.releasedVolumes ?? []).flatMap((copy) => {
     const node = view.get("node", copy.node.id);
-    return node && !copy.volumes.every(({ name }) => wasLeftBehind(name, node, pins)) ? { ...copy, node } : [];
+    return node ? { ...copy, node } : [];
   });
   const candidates = found.filter(({ node }) => meets(node, constraintsOf(task.spec) ?? []) && allows(bound, node));
   const slots = candidates.length > 0 ? competingSlots(task, service, pins, view) : [];
@@ -85,4 +80,18 @@ export function chooseFirstPin(
     note: [...(copy ? [`uses the existing ${describeCandidate(copy)}`] : []), ...unanswered].join("; "),
     warning: excluded.length > 0 ? `its ${rules} exclude the existing ${shown(excluded)}` : "",
   };
+}
+
+/**
+ * The volumes that a default pin must not cover after all, because a node has them with options or another driver. Files
+ * in a plain volume of that name count for more.
+ */
+export function volumesWithOptions(task: Task, service: Service, { answers }: VolumeSearchResult): string[] {
+  const nodes = answers.filter(({ node }) => meets(node, constraintsOf(task.spec) ?? []));
+  return (staysByDefault(service) ? plainVolumes(task, service) : []).flatMap((storage) => {
+    const found = nodes.flatMap(({ node, volumes }) => volumes.get(volumeNameOnNode(task, storage, node)) ?? []);
+    const isShared =
+      found.some(({ hasOptions }) => hasOptions) && !found.some(({ hasOptions, files }) => files && !hasOptions);
+    return isShared ? storage.mount.source : [];
+  });
 }

@@ -28,16 +28,16 @@ import {
   searchVolumes,
   type VolumeSearchResult,
 } from "../../../volumes/volume-search.ts";
-import { writePins } from "../pins/changes.ts";
 import { ReconcileLoop } from "../../loop.ts";
 import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
 import { isDesiredRunning, isLost } from "../../tasks.ts";
 import { referenceTo } from "../copies/advice.ts";
-import { allPins, stays } from "../pins/pins.ts";
+import { stays } from "../pins/pinned.ts";
+import { writePins, allPins } from "../pins/records.ts";
 
 const DEBOUNCE_MS = 1_000;
 const SEARCH_INTERVAL_MS = 15_000;
-/** Bounds the cluster object. */
+/** Bounds a pin's record. */
 const MAX_NODES_PER_PIN = 20;
 
 const canAnswer = (node: Node): boolean => hasFeature(node, "start-check");

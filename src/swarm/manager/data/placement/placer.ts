@@ -1,48 +1,62 @@
 /**
- * Places tasks with regard to their data: pins (`pins.ts`), other services that write to the same storage
- * (`writers.ts`), volumes that nodes already have, and volume moves in progress. This module is pure.
+ * Places tasks with regard to their data: pins and groups, other writers, volumes that nodes already have, and volume
+ * moves in progress. This module is pure.
  */
 import { create } from "@bufbuild/protobuf";
 import {
-  DataLocationSchema,
   type Node,
   type Service,
   type Task,
   type VolumePin,
+  VolumePinSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { KnownCopies } from "../../../volumes/copies.ts";
 import { storageName } from "../../../volumes/storage.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { isAccessTask } from "../../../volumes/access.ts";
-import { isDrained, isInvalid, isLost } from "../../tasks.ts";
-import { adviceFor } from "../copies/advice.ts";
+import { isLost } from "../../tasks.ts";
 import { awaitedNode } from "../copies/awaited.ts";
-import { isHeldPin } from "../moves/access-site.ts";
-import { withFirstRestorePins } from "../moves/first-restore.ts";
+import { pinsForJob } from "../moves/first-restore.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
-import { heldText, placeAccessJob } from "./access-placement.ts";
-import { placeWithData } from "./predecessor.ts";
+import { migrationWait } from "../pins/before-migration.ts";
+import { stays, coveredStorage, staysByDefault } from "../pins/pinned.ts";
+import { hasPinRecords } from "../pins/records.ts";
+import { replicaWait } from "../writers/replicas.ts";
+import { writerWait, writerWaitOn } from "../writers/waits.ts";
+import { placeAccessJob } from "./access-placement.ts";
+import { type Binding, bindingOf } from "./binding.ts";
+import type { NewStacks } from "./new-stacks.ts";
+import { placeAfterPredecessor } from "./predecessor.ts";
 import { placeAvoidingPressure } from "../../scheduler/disk-pressure.ts";
 import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { type Placed, placeTasks } from "../../scheduler/place.ts";
-import { nodeNameOf } from "../../../status/names.ts";
-import { dataNodeOf, placingMove } from "../moves/unpinned.ts";
+import { nodeNameOf, nameOf } from "../../../status/names.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch } from "./first-pin.ts";
+import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch, volumesWithOptions } from "./first-pin.ts";
 import type { VolumeSearches } from "./volume-searches.ts";
-import { hasEverStarted, twinWaits, writerInputs } from "../writers/writers.ts";
-import { serviceName, stays, storedPins, boundBy, allows, withPins, withinLimit, PINS_FULL } from "../pins/pins.ts";
-
-/** The pins that a job with `skein.volume.access` follows, including those that a first restore adds. */
-export const pinsForJob = (job: Task, pins: readonly VolumePin[], view: Reader): readonly VolumePin[] =>
-  withinLimit(withFirstRestorePins(job, pins, view, stays), view) ?? pins;
+import { storedPins, allows, withPins, excludesNode } from "../pins/pins.ts";
+import { pinWaitText } from "./wait-texts.ts";
 
 export interface PinnedPlacement extends Placed {
   /** The note and the warning to show with the task that was placed. */
   readonly remarks?: Pick<FirstPinChoice, "note" | "warning" | "unanswered">;
   /** Whether the task waits for another service or for a copy of its volume, rather than only for a suitable node. */
   readonly awaitsData?: boolean;
+  /** The service must record these volumes before its task is placed. */
+  readonly withOptions?: { readonly serviceId: string; readonly volumes: readonly string[] };
 }
+
+/** What only the leader's scheduler knows. Without it, as in a preview, a first pin waits and searches for nothing. */
+export interface FirstPinInputs {
+  readonly searches: VolumeSearches | undefined;
+  readonly stacks: NewStacks;
+}
+
+/** During a wait of the usual length, the task keeps its status. */
+const later: PinnedPlacement = { placements: [], unplaced: [], explanation: "" };
+
+const SEPARATE_TEXT =
+  "waiting for another node: each that could run it has another replica's volume. Add a node, or lower the replicas";
 
 const awaitingData = (task: Task, explanation: string): PinnedPlacement => ({
   placements: [],
@@ -58,11 +72,10 @@ export class PinnedPlacer {
   #pins: readonly VolumePin[];
   readonly #awaited: Node | undefined;
   #known: KnownCopies | undefined;
-  readonly #searches: VolumeSearches | undefined;
+  readonly #inputs: FirstPinInputs | undefined;
 
-  /** Without `searches`, as in a preview, a first pin disregards the volumes that nodes already have. */
-  constructor(view: Reader, pins = storedPins(view), searches?: VolumeSearches) {
-    this.#searches = searches;
+  constructor(view: Reader, pins = storedPins(view), inputs?: FirstPinInputs) {
+    this.#inputs = inputs;
     this.#view = view;
     this.#awaited = pins.length > 0 ? awaitedNode(view) : undefined;
     this.#holds = volumeHolds(view.all("cluster")[0]);
@@ -86,42 +99,21 @@ export class PinnedPlacer {
       const bySlot = tasks.toSorted((a, b) => Number(a.slot - b.slot));
       return bySlot.map((task) => this.#placePinned(service, task, all, now));
     }
-    const isHeld = tasks.some((task) => holdsAgainst(this.#holds, task).length > 0 || placingMove(task, this.#view));
-    if (!isHeld) return [this.#placeByPreference(tasks, all, now, all)];
-    return tasks.map((task) => this.#placeAfterMove(task, all, now));
+    const due = tasks.filter((task) => !service || !this.#inputs?.stacks.delays(task, service, this.#view));
+    const isHeld = due.some((task) => holdsAgainst(this.#holds, task).length > 0);
+    if (!isHeld) return [this.#placeByPreference(due, all, now, all)];
+    return due.map((task) => this.#placeUnpinned(task, all, now));
   }
 
   #placeAccessJob(task: Task, all: NodeInfo[], now: number): Placed {
     return placeAccessJob(task, pinsForJob(task, this.#pins, this.#view), all, now, this.#view);
   }
 
-  /**
-   * Places a slot that a volume move has stopped. It waits for its data's node, unless that is drained, removed or
-   * excluded.
-   */
-  #placeAfterMove(pending: Task, all: NodeInfo[], now: number): Placed {
-    const move = placingMove(pending, this.#view);
-    if (!move) return this.#placeUnpinned(pending, all, now);
-    const nodeId = dataNodeOf(move);
-    const moved = { nodeId, sources: move.volumes, writerCreatedAt: pending.meta?.createdAt };
-    const task = { ...pending, dataLocation: create(DataLocationSchema, moved) };
-    const home = all.find(({ node }) => node.id === nodeId);
-    if (!home || isDrained(home.node) || !meets(home.node, constraintsOf(task.spec) ?? [])) {
-      return this.#placeUnpinned(task, all, now);
-    }
-    const hold = holdsAgainst(this.#holds, task).find((candidate) => candidate.nodeId === nodeId);
-    if (hold) return { placements: [], unplaced: [task], explanation: hold.reason };
-    const placed = this.#placeByPreference([task], all, now, [home]);
-    const waiting = `waiting for node ${nodeNameOf(home.node)}, which has volume ${move.volumes.join(", ")}`;
-    const { explanation, cause = explanation } = placed;
-    return { ...placed, explanation: `${waiting}: ${explanation}`, cause: `${waiting}: ${cause}` };
-  }
-
   /** Avoids the nodes on which the task's volume is on hold. If its data is on such a node, the task waits instead. */
   #placeUnpinned(task: Task, all: NodeInfo[], now: number): Placed {
     const holds = holdsAgainst(this.#holds, task).filter(({ nodeId }) => !isLost(this.#view.get("node", nodeId)));
     const free = all.filter(({ node }) => !holds.some(({ nodeId }) => nodeId === node.id));
-    const home = holds.find(({ nodeId }) => nodeId === task.dataLocation?.nodeId);
+    const home = holds.find(({ nodeId }) => nodeId === task.predecessor?.nodeId);
     const placed = this.#placeByPreference([task], all, now, home ? [] : free);
     const hold = home ?? holds[0];
     return hold ? { ...placed, explanation: hold.reason, cause: hold.reason } : placed;
@@ -132,60 +124,100 @@ export class PinnedPlacer {
       const info = task.preferredNodeId !== "" && allowed.find(({ node }) => node.id === task.preferredNodeId);
       return info ? placeTasks([task], all, now, [info]).placements : [];
     };
-    const first = tasks.flatMap((task) => placeWithData(task, all, now, this.#view, allowed) ?? onPreferredNode(task));
+    const first = tasks.flatMap(
+      (task) => placeAfterPredecessor(task, all, now, this.#view, allowed) ?? onPreferredNode(task),
+    );
     const placed = new Set(first.map(({ task }) => task));
     const others = tasks.filter((task) => !placed.has(task));
-    const rest = placeAvoidingPressure(others, all, now, this.#view, allowed);
+    const rest = placeAvoidingPressure(others, all, now, allowed);
     return { ...rest, placements: [...first, ...rest.placements] };
   }
 
   #placePinned(service: Service, task: Task, all: NodeInfo[], now: number): PinnedPlacement {
-    const swarm = writerInputs(this.#view, this.#pins);
-    const waits = twinWaits(task, service, swarm);
-    const [reason] = waits.values();
-    if (reason === undefined) return this.#placeWithCopy(service, task, all, now, all);
-    // A new service probably replaces its twin, and would lack the data on another node.
-    if (!hasEverStarted(service, swarm)) return awaitingData(task, reason);
-    const free = all.filter(({ node }) => !waits.has(node.id));
-    const isHomeTaken = waits.has(task.dataLocation?.nodeId ?? "");
-    const placed = isHomeTaken ? undefined : this.#placeWithCopy(service, task, all, now, free);
-    return placed && (placed.unplaced.length === 0 || placed.awaitsData) ? placed : awaitingData(task, reason);
+    const view = this.#view;
+    if (coveredStorage(task, service).length === 0) return this.#placeUnpinned(task, all, now);
+    const binding = bindingOf(task, service, this.#pins, view);
+    if (!hasPinRecords(view)) return this.#placeBeforeMigration(service, task, binding, all, now);
+    const reason = writerWait(task, service, view) ?? replicaWait(task, service, view);
+    if (reason) return awaitingData(task, reason);
+    if (binding.bound.length === 0 && this.#inputs?.stacks.delays(task, service, view)) return later;
+    const eligible = all.filter(
+      ({ node }) => allows(binding.bound, node) && !excludesNode(task, { nodeId: node.id, hostname: "" }, view),
+    );
+    const waits = new Map(
+      eligible.flatMap((info) => {
+        const wait = isLost(info.node) ? undefined : writerWaitOn(info.node.id, task, service, view);
+        if (wait) return [[info, wait] as const];
+        return binding.taken.has(info.node.id) ? [[info, SEPARATE_TEXT] as const] : [];
+      }),
+    );
+    const placed = this.#placeWithCopy(
+      service,
+      task,
+      binding,
+      all,
+      now,
+      all.filter((info) => !waits.has(info)),
+    );
+    const [wait] = waits.values();
+    return wait && placed.unplaced.length > 0 && !placed.awaitsData ? awaitingData(task, wait) : placed;
+  }
+
+  #placeBeforeMigration(service: Service, task: Task, binding: Binding, all: NodeInfo[], now: number): PinnedPlacement {
+    const wait = migrationWait(task, service, binding, this.#view);
+    if (wait) return awaitingData(task, wait);
+    if (!staysByDefault(service)) return this.#place(service, task, binding, all, now, all);
+    const { nodeId = "", sources = [] } = task.predecessor ?? {};
+    const bound = sources.map((source) => [create(VolumePinSchema, { source, nodeId })]);
+    return this.#place(service, task, { ...binding, bound }, all, now, all);
   }
 
   /** Before a slot's first pin, this looks for an existing copy of its volume. */
-  #placeWithCopy(service: Service, task: Task, all: NodeInfo[], now: number, among: NodeInfo[]): PinnedPlacement {
-    const wait = (explanation: string) => awaitingData(task, explanation);
-    if (!this.#searches || !needsVolumeSearch(task, serviceName(service), this.#pins)) {
-      return this.#place(service, task, all, now, among);
+  #placeWithCopy(
+    service: Service,
+    task: Task,
+    binding: Binding,
+    all: NodeInfo[],
+    now: number,
+    among: NodeInfo[],
+  ): PinnedPlacement {
+    const searches = this.#inputs?.searches;
+    const { warning } = binding;
+    if (!searches || !needsVolumeSearch(binding, nameOf(service))) {
+      return { ...this.#placeForGroup(service, task, binding, all, now, among), remarks: { warning } };
     }
-    const result = this.#searches.resultFor(task);
+    const result = searches.resultFor(binding.model);
     if (!result) {
-      // During a search of the usual length, the task keeps its status.
-      const reason = this.#searches.waitOf(task);
-      return reason ? wait(reason) : { placements: [], unplaced: [], explanation: "" };
+      const reason = searches.waitOf(task);
+      return reason ? awaitingData(task, reason) : later;
     }
-    const choice = chooseFirstPin(task, service, result, this.#pins, this.#view);
-    if (choice.wait) return wait(choice.wait);
+    const volumes = volumesWithOptions(task, service, result);
+    if (volumes.length > 0) return { ...later, withOptions: { serviceId: service.id, volumes } };
+    const choice = chooseFirstPin(binding, service, result, this.#pins, this.#view);
+    if (choice.wait) return awaitingData(task, choice.wait);
+    const remarks = { ...choice, warning: [warning, choice.warning].filter(Boolean).join("; ") };
     const { copy } = choice;
-    const placed = this.#place(
-      service,
+    if (!copy) return { ...this.#placeForGroup(service, task, binding, all, now, among), remarks };
+    const there = among.filter(({ node }) => node.id === copy.node.id);
+    const placed = this.#place(service, task, binding, all, now, there);
+    if (placed.placements.length > 0) return { ...placed, remarks };
+    const names = copy.volumes.map(({ name }) => storageName(name)).join(" and ");
+    return awaitingData(
       task,
-      all,
-      now,
-      among.filter(({ node }) => !copy || node.id === copy.node.id),
-    );
-    if (!copy || placed.placements.length > 0) return { ...placed, remarks: choice };
-    const volumes = copy.volumes.map(({ name }) => storageName(name)).join(" and ");
-    return wait(
-      `waiting for node ${nodeNameOf(copy.node)}, which has ${volumes}: ${placed.cause ?? placed.explanation}. ` +
-        `To start without that data, run 'skein service repin --force ${serviceName(service)}.${task.slot} NODE'`,
+      `waiting for node ${nodeNameOf(copy.node)}, which has ${names}: ${placed.cause ?? placed.explanation}. ` +
+        `To start without that data, run 'skein service repin --force ${nameOf(service)}.${task.slot} NODE'`,
     );
   }
 
-  #place(service: Service, task: Task, all: NodeInfo[], now: number, among: NodeInfo[]): Placed {
-    const name = serviceName(service);
+  /** A group's first task decides for all, so it takes a node that all their constraints allow, if there is one. */
+  #placeForGroup(service: Service, task: Task, binding: Binding, all: NodeInfo[], now: number, among: NodeInfo[]) {
+    const constraints = [service, ...binding.followers].flatMap(({ spec }) => constraintsOf(spec?.task) ?? []);
+    const common = binding.followers.length > 0 ? among.filter(({ node }) => meets(node, constraints)) : [];
+    return this.#place(service, task, binding, all, now, common.length > 0 ? common : among);
+  }
+
+  #place(service: Service, task: Task, { bound }: Binding, all: NodeInfo[], now: number, among: NodeInfo[]): Placed {
     const refuse = (explanation: string): Placed => ({ placements: [], unplaced: [task], explanation });
-    const bound = boundBy(this.#pins, name, task);
     const pinned = among.filter(({ node }) => allows(bound, node));
     const holds = holdsAgainst(this.#holds, task);
     const holdOn = ({ node }: NodeInfo) => holds.find(({ nodeId }) => nodeId === node.id);
@@ -196,47 +228,14 @@ export class PinnedPlacer {
       .find(Boolean);
     const placed = this.#placeByPreference([task], all, now, allowed);
     const info = allowed.find(({ node }) => node.id === placed.placements[0]?.nodeId);
+    if (info) this.#pins = withPins(this.#pins, service, task, info.node);
     if (!info && hold) return refuse(hold.reason);
-    if (!info && bound.length === 0) return placed;
-    if (!info) {
-      const { explanation, cause = explanation } = placed;
-      return { ...refuse(this.#explain(bound, allowed, explanation)), cause: this.#explain(bound, allowed, cause) };
-    }
-    const pins = withinLimit(withPins(this.#pins, name, task, info.node), this.#view);
-    if (!pins) {
-      info.remove(task.id);
-      return refuse(PINS_FULL);
-    }
-    this.#pins = pins;
-    return placed;
-  }
-
-  #explain(bound: readonly VolumePin[][], allowed: readonly NodeInfo[], explanation: string): string {
-    const held = new Set(
-      bound
-        .flat()
-        .filter(isHeldPin)
-        .map(({ source }) => storageName(source)),
-    );
-    if (held.size > 0) return heldText([...held].join(" and "));
-    this.#known ??= new KnownCopies(this.#view.all("node"), this.#pins);
-    const known = this.#known;
-    const displaced = bound.flat().find((pin) => pin.displaced);
-    if (displaced) {
-      const copy = `the current copy of volume ${displaced.source}, which is not on ${displaced.hostname}`;
-      return `waiting for ${copy}: ${adviceFor(displaced, known, this.#view)}`;
-    }
-    const byNode = Map.groupBy(bound.flat(), ({ nodeId }) => nodeId);
-    const places = [...byNode].map(([nodeId, pins]) => {
-      const node = this.#view.get("node", nodeId);
-      const name = node?.description?.hostname || pins[0]?.hostname || nodeId;
-      const sources = [...new Set(pins.map(({ source }) => storageName(source)))].join(" and ");
-      return `${node ? "" : "removed "}node ${name}, which has ${sources}`;
-    });
-    const waiting = `waiting for ${places.join(", and ")}`;
-    const [advice] = bound.flat().flatMap((pin) => adviceFor(pin, known, this.#view) ?? []);
-    if (advice) return `${waiting}; ${advice}`;
-    if (allowed.some(({ node }) => !isInvalid(node))) return `${waiting}: ${explanation}`;
-    return allowed.length === 0 && byNode.size > 1 ? `${waiting}: no node has them all` : waiting;
+    if (info || bound.length === 0) return placed;
+    const copies = () => {
+      this.#known ??= new KnownCopies(this.#view.all("node"), this.#pins);
+      return this.#known;
+    };
+    const explain = (text: string) => pinWaitText(bound, allowed, text, copies, this.#view);
+    return { ...refuse(explain(placed.explanation)), cause: explain(placed.cause ?? placed.explanation) };
   }
 }

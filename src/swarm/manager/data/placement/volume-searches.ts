@@ -12,9 +12,11 @@ import {
   type NodeCallers,
   searchVolumes,
   type VolumeSearchResult,
+  searchedVolumes,
 } from "../../../volumes/volume-search.ts";
+import { allPins } from "../pins/records.ts";
+import { bindingOf } from "./binding.ts";
 import { chooseFirstPin } from "./first-pin.ts";
-import { allPins } from "../pins/pins.ts";
 
 /** How long a result stays valid. While a task waits for the operator's choice, its search repeats at this interval. */
 export const SEARCH_LIFETIME_MS = 15_000;
@@ -23,6 +25,8 @@ interface Search {
   result?: VolumeSearchResult;
   /** Undefined while the nodes are being asked. */
   endedAt?: number | undefined;
+  /** The names that were asked for. They change if a service joins the task's group. */
+  volumes: string;
   /** Set once the search has been extended. */
   wait?: string | undefined;
 }
@@ -32,8 +36,16 @@ function mayMissData(tasks: readonly Task[], result: VolumeSearchResult, view: R
   if (!result.unanswered.some(({ id }) => isSearchable(view.get("node", id)))) return false;
   return tasks.some((task) => {
     const service = view.get("service", task.serviceId);
-    const choice = service && chooseFirstPin(task, service, result, allPins(view), view);
-    return choice !== undefined && !choice.copy && !choice.wait;
+    const stored = view.get("task", task.id);
+    if (!service || !stored) return false;
+    const choice = chooseFirstPin(
+      bindingOf(stored, service, allPins(view), view),
+      service,
+      result,
+      allPins(view),
+      view,
+    );
+    return !choice.copy && !choice.wait;
   });
 }
 
@@ -55,8 +67,10 @@ export class VolumeSearches {
   resultFor(task: Task): VolumeSearchResult | undefined {
     const search = this.#byTask.get(task.id);
     if (search && search.endedAt === undefined) return undefined;
-    if (this.#clock.steady() - (search?.endedAt ?? -Infinity) < SEARCH_LIFETIME_MS) return search?.result;
-    this.#byTask.set(task.id, { ...search, endedAt: undefined, wait: undefined });
+    const volumes = JSON.stringify(searchedVolumes(task).map(({ source }) => source));
+    const isRecent = this.#clock.steady() - (search?.endedAt ?? -Infinity) < SEARCH_LIFETIME_MS;
+    if (isRecent && search?.volumes === volumes) return search.result;
+    this.#byTask.set(task.id, { ...search, volumes, endedAt: undefined, wait: undefined });
     this.#wanted.push(task);
     return undefined;
   }

@@ -7,8 +7,8 @@ import type { Reader } from "../../../store/memory.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import { ReconcileLoop } from "../../loop.ts";
 import { isDesiredRunning } from "../../tasks.ts";
+import { mustWriteAlone } from "../pins/pinned.ts";
 import { possibleTwins } from "../pins/start-checks.ts";
-import { mustWriteAlone } from "./writers.ts";
 
 const DEBOUNCE_MS = 500;
 

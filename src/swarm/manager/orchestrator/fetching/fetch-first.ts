@@ -12,7 +12,7 @@ import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { hasDiskPressure } from "../../../status/conditions.ts";
 import { nodeNameOf } from "../../../status/names.ts";
-import { followsDataTo } from "../../data/placement/predecessor.ts";
+import { followsDataTo, asPredecessor } from "../../data/placement/predecessor.ts";
 import type { Forecast, PlacementRefusal, PlannedReplacement } from "../../scheduler/forecast.ts";
 import { isDesiredRunning, isLost, isReconnecting, isRefused, stateOf } from "../../tasks.ts";
 import { canCheck } from "../../data/moves/preflight.ts";
@@ -362,7 +362,7 @@ function rejectedTask(slot: OccupiedSlot, node: Node, err: string, world: Orches
     ...asShutDown(nextTask(slot, undefined, TaskState.READY, world)),
     nodeId: node.id,
     neverHeldSlot: true,
-    dataLocation: slot.current.dataLocation,
+    predecessor: asPredecessor(slot.current),
     status: create(TaskStatusSchema, {
       state: TaskState.REJECTED,
       message: "preparing",

@@ -13,10 +13,9 @@ import { publishLabels } from "../../../../base/net/publish-labels.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { prerequisitesOf } from "../../../specs/start-order.ts";
 import { withTargetPortsOf } from "../../allocator/plan.ts";
+import { stays } from "../../data/pins/pinned.ts";
 import { dependenciesOf } from "../../dispatcher/assignments.ts";
-import { runTimeMs, wasRunning } from "../../data/placement/predecessor.ts";
-import { canBePinned, hasPinLabel, stays } from "../../data/pins/pins.ts";
-import { isDesiredRunning, isGlobal, isJob, isOnNode, stateOf } from "../../tasks.ts";
+import { isDesiredRunning, isGlobal, isJob, isOnNode, stateOf, runTimeMs, wasRunning } from "../../tasks.ts";
 import { isOutdated, isToLeaveNode, updateObstacle } from "../slots/causes.ts";
 import { isEligible } from "../slots/eligibility.ts";
 import { constraintsWithData, isReleasedForUpdate } from "../../data/pins/excluded-data.ts";
@@ -135,9 +134,11 @@ function wouldBeExposed(
   );
 }
 
-/** A release that no longer needs a volume also drops the label. The task's version could then start on an empty volume. */
+/** A release that no longer needs a volume also ends the pin. The task's version could then start on an empty volume. */
 const hasLostItsPin = (task: Task, { service }: OrchestratorInputs): boolean =>
-  hasPinLabel(task.serviceAnnotations) && canBePinned(service) && !stays(service);
+  !stays(service) &&
+  service.spec !== undefined &&
+  stays({ ...service, spec: { ...service.spec, task: task.spec, annotations: task.serviceAnnotations } });
 
 /** The record lacks the tasks of a rollout that has passed, and those that have started since the last plan. */
 const knownStarts = memoize(({ service, rollout, view }: OrchestratorInputs) => {

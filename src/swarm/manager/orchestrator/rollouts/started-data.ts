@@ -5,7 +5,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type Service, type Task, type WrittenData, WrittenDataSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { storageOf } from "../../../volumes/storage.ts";
-import { hasStarted } from "../../data/placement/predecessor.ts";
+import { hasStarted } from "../../tasks.ts";
 import { taskVersionKey } from "./version.ts";
 
 /** Bounds the size of a service object. A full list stands for all of the service's data. */

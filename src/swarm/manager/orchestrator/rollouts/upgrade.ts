@@ -2,8 +2,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type Rollout, RolloutSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../../store/memory.ts";
-import { wasRunning } from "../../data/placement/predecessor.ts";
-import { isDesiredRunning, slotOf } from "../../tasks.ts";
+import { isDesiredRunning, slotOf, wasRunning } from "../../tasks.ts";
 import { isDirty, isOfVersion, lastHolder, tasksBySlot } from "../tasks/task.ts";
 import { isUpdatePaused, isUpdateUnderWay } from "../updates/update-status.ts";
 import { dataWrittenBy, withStarts } from "./started-data.ts";

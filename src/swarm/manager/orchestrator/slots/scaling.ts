@@ -1,7 +1,8 @@
 /** Which slots a service has: one for each replica, or one on each eligible node. This module is pure. */
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { stays } from "../../data/pins/pinned.ts";
+import { precedingSlots } from "../../data/pins/pins.ts";
 import { stateOf } from "../../tasks.ts";
-import { stays } from "../../data/pins/pins.ts";
 import { isOutdated, isUp } from "./causes.ts";
 import { getsNewTask } from "./eligibility.ts";
 import { isInBatch, isWorking, withBatchRetried } from "../rollouts/batch.ts";
@@ -18,13 +19,13 @@ import { isInCrashLoop } from "../tasks/crashes.ts";
  * All slots of a service that is not a job. Those that it lacks are `empty`, and those that it does not need `removed`.
  */
 export function readSlots(world: OrchestratorInputs): Slot[] {
-  const { service, view, wall } = world;
+  const { service, view } = world;
   const mode = service.spec?.mode;
   const placeOf = (key: string) =>
     mode?.case === "global" ? { slot: 0n, nodeId: key } : { slot: BigInt(key), nodeId: "" };
   const slots = new Map<string, Slot>();
   for (const [key, tasks] of tasksBySlot(view.tasksOfService(service.id))) {
-    slots.set(key, readSlot(slotHistory(placeOf(key), tasks, wall), world));
+    slots.set(key, readSlot(slotHistory(placeOf(key), tasks), world));
   }
 
   const filled = [...slots.values()].filter(({ phase }) => phase !== "empty");
@@ -32,6 +33,9 @@ export function readSlots(world: OrchestratorInputs): Slot[] {
   const toFill = new Set<string>();
   if (mode?.case === "replicated") {
     const replicas = Number(mode.value.replicas);
+    for (const number of precedingSlots(service, view)) {
+      if (filled.length + toFill.size < replicas && isEmpty(String(number))) toFill.add(String(number));
+    }
     for (let number = 1; filled.length + toFill.size < replicas; number++) {
       if (isEmpty(String(number))) toFill.add(String(number));
     }
@@ -43,13 +47,13 @@ export function readSlots(world: OrchestratorInputs): Slot[] {
   const others = [...slots.values()].filter(({ key }) => !toFill.has(key));
   const all = [
     ...others.map((slot) => (slot.phase === "empty" ? removed(slot, slot.stops) : slot)),
-    ...[...toFill].map((key) => slots.get(key) ?? readSlot(slotHistory(placeOf(key), [], wall), world)),
+    ...[...toFill].map((key) => slots.get(key) ?? readSlot(slotHistory(placeOf(key), []), world)),
   ];
   return withBatchRetried(all, world);
 }
 
-function removed({ key, place, tasks, data }: SlotHistory, stops: readonly TaskStop[]): Slot {
-  return { key, place, tasks, data, phase: "removed", update: "none", stops };
+function removed({ key, place, tasks }: SlotHistory, stops: readonly TaskStop[]): Slot {
+  return { key, place, tasks, phase: "removed", update: "none", stops };
 }
 
 /** How little a slot is worth keeping, and the node on which it serves if there is nothing wrong with it. */
@@ -72,7 +76,11 @@ function surplus(filled: readonly Slot[], keep: number, world: OrchestratorInput
   if (filled.length <= keep) return [];
   const byNumber = filled.toSorted((a, b) => Number(a.place.slot - b.place.slot));
   // Volumes are pinned by slot number, and a redeployed service counts from 1.
-  if (stays(world.service)) return byNumber.slice(keep);
+  if (stays(world.service)) {
+    const preceding = precedingSlots(world.service, world.view);
+    const rank = ({ place }: Slot) => (preceding.includes(place.slot) ? 0 : 1);
+    return byNumber.sort((a, b) => rank(a) - rank(b)).slice(keep);
+  }
 
   const perNode = new Map<string, number>();
   const ranked = byNumber.map((slot) => {

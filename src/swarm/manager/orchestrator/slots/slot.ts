@@ -4,7 +4,7 @@
  * begin it within the service's parallelism. Slots are not stored: `read-slot.ts` derives them from the tasks in each
  * plan.
  */
-import type { DataLocation, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 
 /** The causes that other parts of the manager supply (`evict.ts`). */
 export type EvictionCause = "volume move" | "eviction" | "request";
@@ -79,8 +79,6 @@ export interface SlotHistory {
   readonly place: Pick<Task, "slot" | "nodeId">;
   /** Oldest first. */
   readonly tasks: readonly Task[];
-  /** Where its data is. Few plans need this, so it is computed on demand. */
-  readonly data: () => DataLocation | undefined;
 }
 
 interface SlotBase extends SlotHistory {

@@ -5,8 +5,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type CrashStreak, CrashStreakSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { runTimeMs, wasRunning } from "../../data/placement/predecessor.ts";
-import { stateOf } from "../../tasks.ts";
+import { stateOf, runTimeMs, wasRunning } from "../../tasks.ts";
 import { hasPassed, type TimeInputs, stateSince } from "../inputs.ts";
 import { mayComplete } from "./one-shot.ts";
 import { hasExitedByItself } from "./restarts.ts";

@@ -1,14 +1,25 @@
 /**
- * Builds a slot's next task: chooses its version, and passes on the data location, crash count and other history. This
+ * Builds a slot's next task: chooses its version, and passes on its predecessor, crash count and other history. This
  * module is pure.
  */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { RestartsSchema, type Task, type TaskOrigin, TaskOriginSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { asPredecessor } from "../../data/placement/predecessor.ts";
 import { timestampMs } from "../../defaults.ts";
-import { dataLocationOf, locationForVersion, runTimeMs, wasRunning } from "../../data/placement/predecessor.ts";
-import { exitReason, isDesiredRunning, isJob, isLost, isOnNode, isToMove, slotOf, stateOf } from "../../tasks.ts";
+import {
+  exitReason,
+  isDesiredRunning,
+  isJob,
+  isLost,
+  isOnNode,
+  isToMove,
+  slotOf,
+  stateOf,
+  runTimeMs,
+  wasRunning,
+} from "../../tasks.ts";
 import { isOutdated, isToLeaveNode } from "../slots/causes.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { oneShotAfter } from "./one-shot.ts";
@@ -21,8 +32,8 @@ import { trialMs } from "../rollouts/record.ts";
 import { restartsOf, sharesAttempts } from "./restarts.ts";
 
 /** Builds a slot's history from its tasks, which must be ordered oldest first. */
-export function slotHistory(place: SlotHistory["place"], tasks: readonly Task[], wall: number): SlotHistory {
-  return { key: slotOf(place), place, tasks, data: () => dataLocationOf(tasks, wall) };
+export function slotHistory(place: SlotHistory["place"], tasks: readonly Task[]): SlotHistory {
+  return { key: slotOf(place), place, tasks };
 }
 
 /** Builds the task for a restart, a failover, a move or a new slot. It may keep the slot's earlier version. */
@@ -51,7 +62,7 @@ export function updatedTask(
 }
 
 function inheriting(task: Task, slot: SlotHistory, replaced: Task | undefined, world: OrchestratorInputs): Task {
-  if (slot.place.nodeId === "") task.dataLocation = locationForVersion(slot.data(), task, slot.tasks);
+  if (slot.place.nodeId === "") task.predecessor = replaced && asPredecessor(replaced);
   task.origin = replaced && originAfter(replaced, world);
   task.oneShot = replaced && hasQuitEarly(replaced, task, world) ? undefined : oneShotAfter(replaced, world.wall);
   const { service } = world;

@@ -24,14 +24,13 @@ import { hasFeature } from "../../../specs/features.ts";
 import { hasPolicyLabels, policyRevision } from "../../../policy/specs.ts";
 import { isStateful } from "../../../volumes/storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
+import { needsSingleWriter } from "../../data/pins/pinned.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { hasStarted } from "../../data/placement/predecessor.ts";
-import { isOver, slotOf, stateOf } from "../../tasks.ts";
+import { isOver, slotOf, stateOf, hasStarted } from "../../tasks.ts";
 import { canonicalTaskSpec } from "./canonical-spec.ts";
 import { isUpdateUnderWay, updateConfigOf } from "../updates/update-status.ts";
 import { taskLabelsKey } from "../../../../base/labels/values.ts";
-import { needsSingleWriter } from "../../data/writers/writers.ts";
 
 /** Caps the monitor period of a drain or rebalance: an operator is waiting, and a node's pinned tasks may be down. */
 const MAX_MOVE_MONITOR_MS = 30_000;
