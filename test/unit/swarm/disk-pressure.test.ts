@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { NodeSchema, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { Mount_Type, NodeStatus_State, TaskState, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nodesWithDiskPressure, diskPressurePlugin } from "../../../src/swarm/status/conditions.ts";
 import { placeAvoidingPressure } from "../../../src/swarm/manager/scheduler/disk-pressure.ts";
 import { NodeInfo } from "../../../src/swarm/manager/scheduler/nodes.ts";
@@ -25,7 +25,7 @@ const tasks = (count: number, spec: Spec = {}) =>
     create(TaskSchema, { id: `t${n}`, serviceId: "s", slot: BigInt(n + 1), desiredState: TaskState.RUNNING, spec }),
   );
 
-function placed(list: readonly Task[], all: NodeInfo[], history: Task[] = []) {
+function placed(list: readonly Task[], all: NodeInfo[]) {
   const { placements, unplaced, explanation } = placeAvoidingPressure(list, all, 0);
   return [...placements.map(({ nodeId }) => nodeId).sort(), ...unplaced.map(() => explanation)];
 }
@@ -53,27 +53,6 @@ test("a node where the service keeps failing comes after one with disk pressure"
   const all = nodes("a", "full");
   for (let failures = 0; failures < 5; failures++) all[0]?.failed(task, 0);
   assert.deepEqual(placed([task], all), ["full"]);
-});
-
-test("a service is not moved away from its data", () => {
-  const after = (state: TaskState, mount: { type: Mount_Type; source: string; readonly?: boolean }) => {
-    const list = tasks(1, { runtime: { case: "container", value: { mounts: [mount] } } });
-    const history = list.map((task) => ({
-      ...task,
-      nodeId: "full",
-      status: create(TaskStatusSchema, { state, startedAt: {} }),
-    }));
-    // Without pressure the emptier node wins.
-    const all = nodes("a", "full");
-    all[0]?.add(create(TaskSchema, { id: "other", nodeId: "a", status: { state: TaskState.RUNNING } }));
-    return placed(list, all, history);
-  };
-  const volume = { type: Mount_Type.VOLUME, source: "data" };
-  const bind = { type: Mount_Type.BIND, source: "/srv" };
-  assert.deepEqual(after(TaskState.FAILED, volume), ["full"]);
-  assert.deepEqual(after(TaskState.SHUTDOWN, bind), ["full"]);
-  assert.deepEqual(after(TaskState.REJECTED, volume), ["a"], "it never ran there");
-  assert.deepEqual(after(TaskState.SHUTDOWN, { ...bind, readonly: true }), ["a"]);
 });
 
 test("managers warn of ready nodes only", () => {

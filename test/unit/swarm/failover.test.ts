@@ -84,7 +84,7 @@ test("the task is given up when Docker would have, and gets no second replacemen
 });
 
 test("a stateful task is not kept once its replacement may have started", async (t) => {
-  const { tasks, thaw } = await frozen(t, 30_000, database());
+  const { tasks, thaw } = await frozen(t, 30_000, database({ "skein.placement.stay": "false" }));
   assert.deepEqual(tasks(), ["new RUNNING"]);
   await thaw();
   assert.deepEqual(tasks(), ["new RUNNING"]);

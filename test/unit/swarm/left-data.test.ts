@@ -46,7 +46,7 @@ test("a Compose project gets its data back by a rollback, because its earlier fi
 
 test("an update that keeps the mounts, and one of an unpinned service, gets no warning", () => {
   assert.equal(updateTo(mount("data", "/data/"), mount("more", "/more")), "");
-  const unpinned = (source: string) => ({ ...service(mount(source)), pinned: false });
+  const unpinned = (source: string) => ({ ...service(mount(source)), pinned: false, unpinned: true });
   assert.deepEqual(leftDataWarnings(unpinned("data"), unpinned("other"), pins), []);
 });
 
@@ -63,18 +63,4 @@ test("an image's volume is named if it is the only storage, or is about to be co
   assert.equal(anonymousDataWarnings(service(mount("data", "/var/db")), tasks(mount("data"))).length, 1);
   const lookups = { node: () => undefined, volumes: () => ({ moves: [], pins: [] }) };
   assert.deepEqual(serviceData(service(), tasks(), lookups), { data: "pinned", anonymousPaths: ["/var/db"] });
-});
-
-test("scaling a Compose service warns unless it declares which volumes its replicas share", () => {
-  const scaleTo = (replicas: bigint, labels: object) => {
-    const after = service(mount("data"));
-    Object.assign(after.spec?.annotations?.labels ?? {}, labels);
-    Object.assign(after.spec ?? {}, { mode: { case: "replicated", value: { replicas } } });
-    return leftDataWarnings(service(mount("data")), after, pins).join();
-  };
-  const earlier = { "skein.compose.node": "n1" };
-  assert.match(scaleTo(2n, earlier), /set `scale` in the Compose file/);
-  assert.equal(scaleTo(1n, earlier), "");
-  assert.equal(scaleTo(2n, { ...earlier, "skein.replica.volumes": "shared" }), "");
-  assert.equal(scaleTo(2n, {}), "");
 });

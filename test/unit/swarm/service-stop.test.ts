@@ -188,7 +188,7 @@ test("a one-off has its service's data and identity, but neither waits as a twin
     [],
   );
   assert.deepEqual(
-    world.control.cluster().volumePins.map(({ serviceName }) => serviceName),
+    world.control.pins().map(({ serviceName }) => serviceName),
     ["shop_db"],
   );
 

@@ -21,6 +21,7 @@ import { container, startFirst, swarm } from "./support/moves.ts";
 
 const { ACTIVE, DRAIN } = NodeSpec_Availability;
 const STAY = { "skein.placement.stay": "true" };
+const UNPINNED = { "skein.placement.stay": "false" };
 const volume = (source: string, rest = {}) => ({
   type: Mount_Type.VOLUME,
   source,
@@ -81,7 +82,7 @@ test("every kind of state is listed, pinned or not, and nothing else", async (t)
   const nfs = { volumeOptions: { driverConfig: { name: "local", options: { type: "nfs" } } } };
   const plugin = { volumeOptions: { driverConfig: { name: "ebs" } } };
   await world.deploy("db", 1, mounting(volume("data"), bind("/srv/wal"), volume("share", nfs)), STAY);
-  await world.deploy("cache", 2, mounting(volume("cache-{{.Task.Slot}}")));
+  await world.deploy("cache", 2, mounting(volume("cache-{{.Task.Slot}}")), UNPINNED);
   await world.deploy("agent", 0, {
     ...mounting(volume("spool-{{.Node.Hostname}}")),
     mode: { case: "global", value: {} },
@@ -140,7 +141,7 @@ test("a pinned slot is listed at 0 replicas, until it is unpinned", async (t) =>
 
 test("slots that cannot start show where their data is, also if another service pinned it", async (t) => {
   const world = await observed(t);
-  await world.deploy("cache", 1, mounting(volume("cache")));
+  await world.deploy("cache", 1, mounting(volume("cache")), UNPINNED);
   await world.deploy("db", 1, mounting(volume("data")), STAY);
   await world.setAvailability("n1", DRAIN);
   await world.deploy("reader", 1, mounting(volume("data", { readonly: true })), STAY);
@@ -155,7 +156,7 @@ test("slots that cannot start show where their data is, also if another service 
 test("a drain's preview predicts the outage, and the remedy follows the data's node", async (t) => {
   const world = await observed(t);
   const db = await world.deploy("db", 1, mounting(volume("data")), STAY);
-  const cache = await world.deploy("cache", 1, mounting(volume("cache")));
+  const cache = await world.deploy("cache", 1, mounting(volume("cache")), UNPINNED);
   await world.grow();
   const { steps } = world.previewNode(DRAIN);
   assert.deepEqual(
@@ -205,7 +206,7 @@ test("removing a node's label is previewed as the outage that it causes", async 
 
 test("an update that excludes the data's node is previewed and reported as waiting, also if it adds the pin", async (t) => {
   const world = await observed(t);
-  const db = await world.deploy("db", 1, mounting(volume("data")));
+  const db = await world.deploy("db", 1, mounting(volume("data")), UNPINNED);
   await world.grow();
   const change = (spec: ServiceSpec) => {
     constrain("node.hostname==n2")(spec);
@@ -218,7 +219,7 @@ test("an update that excludes the data's node is previewed and reported as waiti
   await world.run(30_000);
   assert.match(world.remedies(), /^update-waiting-data: .*move db\.1.* allow n1/);
   assert.deepEqual(world.previewNode(ACTIVE).steps, []);
-  const unpinned = world.preview(db, (spec) => Object.assign(spec.annotations ?? {}, { labels: {} }));
+  const unpinned = world.preview(db, (spec) => Object.assign(spec.annotations ?? {}, { labels: UNPINNED }));
   assert.deepEqual([unpinned.unpins, unpinned.waiting, unpinned.steps[0]?.to], [true, undefined, "n2"]);
 });
 
@@ -244,7 +245,7 @@ test("replicas with volumes of one name are distinguished by their data's identi
   const world = await observed(t);
   await world.deploy("db", 2, mounting(volume("data")), { ...STAY, "skein.placement.writers": "multiple" });
   const { control } = world;
-  const volumePins = control.cluster().volumePins.map((pin) => ({
+  const volumePins = control.pins().map((pin) => ({
     ...pin,
     nodeId: `n${pin.slot}`,
     dataId: `d${pin.slot}`,
@@ -262,7 +263,7 @@ test("replicas with volumes of one name are distinguished by their data's identi
   const nodes = [node("n1", "d1", 2), node("n2", "other", 1), node("n3", "d1", 1), node("n4", "d2", 2)];
   const state = {
     tasks: () => control.tasks(),
-    cluster: () => ({ ...control.cluster(), volumePins }),
+    pins: () => volumePins,
     nodes: () => nodes,
     node: (id: string) => nodes.find((one) => one.id === id),
   };

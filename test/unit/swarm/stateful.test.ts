@@ -1,21 +1,16 @@
 /** The managers' part of "never two writers": failover timing, stop-first, `skein.placement.stay`, reported moves. */
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
-import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { create } from "@bufbuild/protobuf";
 import { NodeSchema, type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   Mount_Type,
-  type MountSchema,
-  NodeStatus_State,
-  PlacementSchema,
-  PortConfig_PublishMode,
   RestartPolicy_RestartCondition,
-  type RestartPolicySchema,
   TaskState,
   UpdateConfig_FailureAction,
-  UpdateConfig_UpdateOrder,
   UpdateConfigSchema,
+  EngineDescriptionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../src/engine/swarm/events.ts";
 import { MAX_LEFTOVER_PINS } from "../../../src/swarm/manager/data/pins/changes.ts";
@@ -23,103 +18,25 @@ import { pinnedResources } from "../../../src/swarm/manager/data/pins/pinned-res
 import { writePins } from "../../../src/swarm/manager/data/pins/records.ts";
 import { releaseSlot } from "../../../src/swarm/manager/data/pins/release.ts";
 import { stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { diskPressurePlugin, hasDiskPressure } from "../../../src/swarm/status/conditions.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { startFirstWarnings } from "../../../src/swarm/volumes/start-first-warning.ts";
-import { createWorld, service } from "./support/world.ts";
+import {
+  bind,
+  constrain,
+  force,
+  nfs,
+  type Options,
+  SEPARATE,
+  STAY,
+  scale,
+  swarm,
+  UNPINNED,
+  volume,
+} from "./support/stateful.ts";
 
 const { DRAIN, ACTIVE } = NodeSpec_Availability;
-const STAY = { "skein.placement.stay": "true" };
-type MountInit = MessageInitShape<typeof MountSchema>;
-const volume = (source = "data", readonly = false) => ({
-  type: Mount_Type.VOLUME,
-  source,
-  target: `/${source}`,
-  readonly,
-});
-const bind = { type: Mount_Type.BIND, source: "/srv/db", target: "/db" };
-const nfs = { ...volume(), volumeOptions: { driverConfig: { name: "local", options: { type: "nfs" } } } };
-
-interface Options {
-  name?: string;
-  replicas?: number;
-  mode?: "global" | "replicatedJob";
-  mounts?: MountInit[];
-  labels?: Record<string, string>;
-  restart?: MessageInitShape<typeof RestartPolicySchema>;
-  constraints?: string[];
-  memoryBytes?: bigint;
-  hostPort?: number;
-  startFirst?: boolean;
-}
-
-async function swarm(t: TestContext) {
-  const world = await createWorld();
-  t.after(() => world.close());
-  for (const id of ["n1", "n2", "n3"]) await world.addNode(id);
-  const bySlot = (one: Service) => world.wanted(one.id).sort((a, b) => Number(a.slot - b.slot));
-  return Object.assign(world, {
-    async deploy({ name = "db", replicas = 1, mode, mounts = [volume()], labels = {}, ...task }: Options = {}) {
-      const created = await world.control.createService(
-        service(replicas, {
-          annotations: { name, labels },
-          task: {
-            runtime: { case: "container", value: { image: "db", mounts } },
-            placement: { constraints: task.constraints ?? [] },
-            ...(task.restart && { restart: task.restart }),
-            ...(task.memoryBytes && { resources: { reservations: { memoryBytes: task.memoryBytes } } }),
-          },
-          ...(task.hostPort && {
-            endpoint: {
-              ports: [{ targetPort: 80, publishedPort: task.hostPort, publishMode: PortConfig_PublishMode.HOST }],
-            },
-          }),
-          ...(task.startFirst && { update: { order: UpdateConfig_UpdateOrder.START_FIRST } }),
-          ...(mode === "global" && { mode: { case: mode, value: {} } }),
-          ...(mode === "replicatedJob" && { mode: { case: mode, value: { maxConcurrent: 1n, totalCompletions: 1n } } }),
-        }),
-      );
-      await world.run(1_000);
-      return created;
-    },
-    async update({ id }: Service, change: (spec: ServiceSpec) => void) {
-      const current = world.control.service(id);
-      assert.ok(current?.spec);
-      const spec = structuredClone(current.spec);
-      change(spec);
-      await world.control.updateService(id, versionOf(current), spec, false);
-      await world.run(1_000);
-    },
-    task(one: Service) {
-      const [task] = bySlot(one);
-      assert.ok(task);
-      return task;
-    },
-    nodesOf: (one: Service) => bySlot(one).map(({ nodeId }) => nodeId),
-    async lose(id: string, ms: number) {
-      world.frozen.add(id);
-      await world.setNode(id, { state: NodeStatus_State.DOWN });
-      await world.run(ms);
-    },
-    /** The node is back and reports on its tasks after `stopMs`. */
-    async regain(id: string, ms = 1_000) {
-      world.frozen.delete(id);
-      await world.setNode(id, { state: NodeStatus_State.READY });
-      await world.store.batch(world.store.view.tasksOfNode(id), (tx, task) => void tx.update("task", task));
-      await world.run(ms);
-    },
-  });
-}
-
-const force = ({ task }: ServiceSpec) => {
-  if (task) task.forceUpdate++;
-};
-const constrain = (expression: string) => (spec: ServiceSpec) => {
-  if (spec.task) spec.task.placement = create(PlacementSchema, { constraints: [expression] });
-};
-const scale = (replicas: bigint) => (spec: ServiceSpec) => {
-  if (spec.mode.case === "replicated") spec.mode.value.replicas = replicas;
-};
 
 const timings: [string, Options, number][] = [
   ["no mounts", { mounts: [] }, 0],
@@ -148,7 +65,7 @@ const timings: [string, Options, number][] = [
 for (const [name, options, seconds] of timings) {
   test(`a task with ${name} is replaced ${seconds} s after its node is down`, async (t) => {
     const world = await swarm(t);
-    const db = await world.deploy(options);
+    const db = await world.deploy({ ...options, labels: { ...UNPINNED, ...options.labels } });
     const old = world.task(db);
     if (seconds > 0) {
       await world.lose(old.nodeId, seconds * 1000 - 100);
@@ -198,7 +115,7 @@ test("under the restart condition none, a lost or drained node's task is not rep
 
 test("scaling down removes the replica on a lost node first", async (t) => {
   const world = await swarm(t);
-  const db = await world.deploy({ replicas: 2 });
+  const db = await world.deploy({ replicas: 2, labels: UNPINNED });
   const [lost = "", alive] = world.nodesOf(db);
   await world.lose(lost, 1_000);
   await world.update(db, scale(1n));
@@ -223,7 +140,7 @@ test("stop-first waits for the old task's exit however long it takes, and says s
 
 test("a drained node that is lost while its task stops delays the replacement only by the failover delay", async (t) => {
   const world = await swarm(t);
-  const db = await world.deploy();
+  const db = await world.deploy({ labels: UNPINNED });
   const { nodeId } = world.task(db);
   world.frozen.add(nodeId);
   await world.setNode(nodeId, { availability: DRAIN });
@@ -250,7 +167,7 @@ test("a move away from a local volume is previewed and reported once; other move
   const events: unknown[] = [];
   world.control.onChange((change) => events.push(...[moveEventOf(change)?.attributes ?? []].flat()));
   for (const id of ["n2", "n3"]) await world.setNode(id, { availability: DRAIN });
-  const db = await world.deploy();
+  const db = await world.deploy({ labels: UNPINNED });
   const others = [
     await world.deploy({ name: "nfs", mounts: [nfs] }),
     await world.deploy({ name: "reader", mounts: [volume("data", true)] }),
@@ -310,9 +227,9 @@ for (const mounts of [[volume()], [volume("data-{{.Task.Slot}}")], [bind]]) {
   });
 }
 
-test("stay: services that share a volume share its node, but the first one's further replicas do not", async (t) => {
+test("stay: services that share a volume share its node, but separate replicas do not", async (t) => {
   const world = await swarm(t);
-  const db = await world.deploy({ labels: STAY });
+  const db = await world.deploy({ labels: { ...STAY, ...SEPARATE } });
   const { nodeId } = world.task(db);
   const backup = await world.deploy({ name: "backup", labels: STAY, replicas: 2, mounts: [volume("data", true)] });
   assert.deepEqual(world.nodesOf(backup), [nodeId, nodeId]);
@@ -324,11 +241,13 @@ test("stay: volumes on different nodes, and constraints that exclude the node, a
   const world = await swarm(t);
   const a = await world.deploy({ name: "a", labels: STAY, mounts: [volume("a")], constraints: ["node.id==n1"] });
   await world.deploy({ name: "b", labels: STAY, mounts: [volume("b")], constraints: ["node.id==n2"] });
-  const both = await world.deploy({ labels: STAY, mounts: [volume("a"), volume("b")] });
+  const both = await world.deploy({ image: "other", labels: STAY, mounts: [volume("a"), volume("b")] });
   assert.equal(
     taskError(world.task(both)),
-    "waiting for node n1, which has volume a, and node n2, which has volume b: no node has them all",
+    "waiting for node n1, which has volume a, and node n2, which has volume b: no node has them all. " +
+      "To bring them together, run 'skein service move b.1 n1'",
   );
+  await world.control.removeService(both.id);
   await world.update(a, constrain("node.id==n3"));
   assert.match(
     taskError(world.task(a)),
@@ -370,12 +289,12 @@ test("release: refused while the task runs; after the node's removal it moves wi
   const world = await swarm(t);
   const db = await world.deploy({ labels: STAY });
   const backup = await world.deploy({ name: "backup", labels: { ...STAY, "skein.placement.writers": "multiple" } });
-  const plain = await world.deploy({ name: "plain" });
+  const plain = await world.deploy({ name: "plain", labels: UNPINNED });
   const stateless = await world.deploy({ name: "web", labels: STAY, mounts: [nfs] });
   const { nodeId } = world.task(db);
   await assert.rejects(world.control.releaseSlot(db.id, 1n), /task db\.1\.\w+ is running with volume data on n\d/);
   await assert.rejects(world.control.releaseSlot(db.id, 2n), /has no slot 2/);
-  await assert.rejects(world.control.releaseSlot(plain.id, 1n), /skein\.placement\.stay=true/);
+  await assert.rejects(world.control.releaseSlot(plain.id, 1n), /service plain is not pinned/);
   await assert.rejects(world.control.releaseSlot(stateless.id, 1n), /web\.1 is not pinned/);
   await world.lose(nodeId, 1_000);
   await world.control.removeNode(nodeId, true);
@@ -399,7 +318,7 @@ test("release: accepted right after scaling to 0, before the orchestrator has re
     releaseSlot(tx, db.id, 1n, 0);
   });
   await world.run(1_000);
-  assert.deepEqual([world.control.cluster().volumePins, world.running(db.id)], [[], []]);
+  assert.deepEqual([world.control.pins(), world.running(db.id)], [[], []]);
 });
 
 test("release during the failover delay: the old task does not resume when its node returns", async (t) => {
@@ -414,20 +333,18 @@ test("release during the failover delay: the old task does not resume when its n
   assert.match(taskError(world.task(db)), new RegExp(`^data left on ${old.nodeId} in volume data`));
 });
 
-test("at the limit, pins of removed services make room; pins of existing ones do not", async (t) => {
+test("only the pins of removed services are limited, and the oldest end first", async (t) => {
   const world = await swarm(t);
   const owner = await world.deploy({ name: "owner", mounts: [] });
   const pins = Array.from({ length: MAX_LEFTOVER_PINS }, (_, n) =>
-    create(VolumePinSchema, { source: `v${n}`, serviceName: "owner" }),
+    create(VolumePinSchema, { source: `v${n % 10}`, slot: BigInt(n), serviceName: "owner", nodeId: "n1" }),
   );
   await world.store.update((tx) => writePins(tx, pins));
-  const db = await world.deploy({ labels: STAY });
-  assert.match(taskError(world.task(db)), /too many pinned volumes/);
-  await world.control.removeService(owner.id);
-  await world.run(1_000);
+  const db = await world.deploy();
   assert.equal(world.running(db.id).length, 1);
-  const kept = world.control.cluster().volumePins;
-  assert.deepEqual([kept.length, kept[0]?.source, kept.at(-1)?.source], [MAX_LEFTOVER_PINS, "v1", "data"]);
+  for (const { id } of [owner, db]) await world.control.removeService(id);
+  const kept = world.control.pins();
+  assert.deepEqual([kept.length, kept.at(-1)?.source], [MAX_LEFTOVER_PINS, "data"]);
 });
 
 /** A database on the node that the ordinary rules would choose last, in a swarm that retains no task history. */
@@ -439,7 +356,7 @@ async function onBusiestNode(t: TestContext, options: Options = {}) {
     cluster.spec.orchestration.taskHistoryRetentionLimit = 1n;
     tx.update("cluster", cluster);
   });
-  const db = await world.deploy(options);
+  const db = await world.deploy({ labels: UNPINNED, ...options });
   const home = world.task(db).nodeId;
   await world.deploy({ name: "load", replicas: 3, mounts: [], constraints: [`node.id==${home}`] });
   return { world, db, home, runningOn: () => world.running(db.id).map(({ nodeId }) => nodeId) };
@@ -490,8 +407,8 @@ for (const [name, options, change, expected] of spreading) {
         for (const id of ["n2", "n3"]) await world.setNode(id, { availability });
       };
       await setOthers(NodeSpec_Availability.PAUSE);
-      const web = await world.deploy({ replicas: 3, ...options });
-      await world.deploy({ name: "neighbour", replicas: 3 });
+      const web = await world.deploy({ replicas: 3, labels: UNPINNED, ...options });
+      await world.deploy({ name: "neighbour", replicas: 3, labels: UNPINNED });
       await world.update(web, force);
       await world.run(60_000);
       await setOthers(ACTIVE);
@@ -534,17 +451,6 @@ test("the preference yields after five failures on the node", async (t) => {
   assert.deepEqual(runningOn(), [nodeId]);
 });
 
-test("after a release that failed on every node, the next one returns to the data", async (t) => {
-  const { world, db, home, runningOn } = await onBusiestNode(t);
-  world.fate = (task) => (task.spec?.forceUpdate === 1n ? "fail" : "run");
-  await world.update(db, force);
-  await world.run(60_000);
-  assert.notEqual(world.task(db).nodeId, home);
-  await world.update(db, force);
-  await world.run(10_000);
-  assert.deepEqual([runningOn(), taskError(world.task(db))], [[home], ""]);
-});
-
 test("a start-first update warns about a volume only if it replaces a task that writes to it", async (t) => {
   const world = await swarm(t);
   const warning = async (options: Options, change = force) => {
@@ -554,8 +460,13 @@ test("a start-first update warns about a volume only if it replaces a task that 
     change(spec);
     return startFirstWarnings(current, spec, false, world.control).join();
   };
-  assert.match(await warning({ startFirst: true }), /^service db .* start-first and writes to volume data:/);
-  assert.equal(await warning({ name: "scaled", startFirst: true }, scale(2n)), "");
+  assert.match(
+    await warning({ startFirst: true, labels: UNPINNED }),
+    /^service db .* start-first and writes to volume data:/,
+  );
+  const pinned = await warning({ name: "pinned", startFirst: true, mounts: [volume("own")] });
+  assert.match(pinned, /^service pinned is pinned .* stop-first and not start-first/);
+  assert.equal(await warning({ name: "scaled", labels: UNPINNED, startFirst: true }, scale(2n)), "");
   assert.equal(await warning({ name: "reader", startFirst: true, mounts: [volume("data", true)] }), "");
   assert.equal(await warning({ name: "stop-first" }), "");
 });
@@ -569,7 +480,7 @@ for (const how of ["rejects the task", "is lost first"]) {
     assert.deepEqual([world.task(db).nodeId, world.task(db).requiredVolumes], ["n1", []]);
     await (how === "is lost first" ? world.lose("n1", 60_000) : world.run(60_000));
     assert.deepEqual(
-      world.control.cluster().volumePins.map(({ nodeId, provisional }) => [nodeId, provisional]),
+      world.control.pins().map(({ nodeId, provisional }) => [nodeId, provisional]),
       [[world.running(db.id)[0]?.nodeId, false]],
     );
   });
@@ -591,7 +502,7 @@ test("pins follow a rename and its automatic rollback", async (t) => {
   const world = await swarm(t);
   const db = await world.deploy({ mounts: [bind] });
   await world.control.pinService(db.id);
-  const names = () => world.control.cluster().volumePins.map(({ serviceName }) => serviceName);
+  const names = () => world.control.pins().map(({ serviceName }) => serviceName);
   await world.update(db, (spec) => {
     force(spec);
     Object.assign(spec.annotations ?? {}, { name: "store" });
@@ -605,7 +516,7 @@ test("pins follow a rename and its automatic rollback", async (t) => {
 
 test("pinning during a failover keeps the replacement from starting without the data", async (t) => {
   const world = await swarm(t);
-  const db = await world.deploy();
+  const db = await world.deploy({ labels: UNPINNED });
   for (const id of ["n2", "n3"]) world.frozen.add(id);
   await world.lose("n1", 30_000);
   assert.equal(stateOf(world.task(db)), TaskState.ASSIGNED);
@@ -669,10 +580,10 @@ test("the replicas of a Compose project join the first one's volume, however the
     assert.equal(world.nodesOf(app).filter(Boolean).length, 3);
     return new Set(world.nodesOf(app)).size;
   };
-  assert.equal(await nodeCount({ name: "scaled" }), 1);
+  assert.equal(await nodeCount({ name: "scaled", replicas: 2 }), 1);
   assert.equal(await nodeCount({ name: "created", replicas: 3 }), 1);
-  assert.equal(await nodeCount({ name: "plain", labels: STAY }), 3);
-  assert.equal(await nodeCount({ name: "placed", constraints: ["node.id!=none"] }), 1);
+  assert.equal(await nodeCount({ name: "plain", labels: STAY, replicas: 2 }), 3);
+  assert.equal(await nodeCount({ name: "placed", replicas: 2, constraints: ["node.id!=none"] }), 1);
   assert.equal(await nodeCount({ name: "own", mounts: [volume("own-{{.Task.Slot}}")] }), 3);
 });
 
@@ -689,4 +600,18 @@ test("replicas of a Compose project that have their own pins keep them, also bes
   await world.run(60_000);
   await world.update(app, scale(3n));
   assert.deepEqual(world.nodesOf(app), [first, second, first]);
+});
+
+test("a node that is short of space keeps the tasks whose predecessors have written there", async (t) => {
+  const { world, db, home, runningOn } = await onBusiestNode(t, { mounts: [bind] });
+  await world.store.update((tx) => {
+    const node = structuredClone(tx.get("node", home));
+    Object.assign(node?.description ?? {}, {
+      engine: create(EngineDescriptionSchema, { plugins: [diskPressurePlugin] }),
+    });
+    assert.ok(node && hasDiskPressure(node));
+    tx.update("node", node);
+  });
+  await world.update(db, force);
+  assert.deepEqual(runningOn(), [home]);
 });

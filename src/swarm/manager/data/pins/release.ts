@@ -53,7 +53,7 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, wall: num
   }
   // If only some volumes are unavailable, release only those.
   const unavailable = bound.filter(({ nodeId }) => isInvalid(tx.get("node", nodeId)));
-  const released = unavailable.length > 0 ? unavailable : bound;
+  const released = withGroup(unavailable.length > 0 ? unavailable : bound, pins, tx);
   const replaced = new Set(pendingWith(released, tx));
   for (const pin of released) {
     for (const task of usersOf(pin, tx)) {
@@ -70,6 +70,23 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, wall: num
   rememberReleased(tx, released);
   // Evict after the pins are gone, so that the replacements get the spec that was waiting for the release.
   for (const task of replaced) evict(tx, task, "eviction", wall);
+}
+
+/** Adds the other volumes that the sharers of these have on the same node, because a group needs one node. */
+function withGroup(own: readonly VolumePin[], pins: readonly VolumePin[], view: Reader): VolumePin[] {
+  const released = [...own];
+  const mounted = pins.filter((pin) => {
+    const service = own.some(({ nodeId }) => nodeId === pin.nodeId) && view.byName("service", pin.serviceName);
+    return service && stays(service) && mountedPins(pin.slot, pinInputs(service, view)).includes(pin);
+  });
+  const bySlot = Map.groupBy(mounted, placeOfPin);
+  for (const pin of released) {
+    for (const sharer of mounted.filter((other) => isSameData(pin, other))) {
+      const others = bySlot.get(placeOfPin(sharer)) ?? [];
+      released.push(...others.filter((other) => !released.some((known) => isSameData(known, other))));
+    }
+  }
+  return released;
 }
 
 /** Makes a slot that has never had its volumes wait for a restore. */

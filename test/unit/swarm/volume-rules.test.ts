@@ -1,0 +1,301 @@
+/** The rules of `docs/internals/slot-data.md`, for services without any label. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { recordVolumesWithOptions } from "../../../src/swarm/manager/data/pins/changes.ts";
+import { endDeletedVolume } from "../../../src/swarm/manager/data/pins/deleted-volumes.ts";
+import { pinnedBy } from "../../../src/swarm/manager/data/pins/pinned.ts";
+import { writePins } from "../../../src/swarm/manager/data/pins/records.ts";
+import { taskError } from "../../../src/swarm/status/service-status.ts";
+import { encode } from "../../../src/swarm/store/objects.ts";
+import {
+  bind,
+  constrain,
+  force,
+  MULTIPLE,
+  nfs,
+  type Options,
+  SEPARATE,
+  STAY,
+  scale,
+  swarm,
+  UNPINNED,
+  volume,
+} from "./support/stateful.ts";
+
+type World = Awaited<ReturnType<typeof swarm>>;
+const STACK = { "com.docker.stack.namespace": "shop" };
+const label = (labels: object) => (spec: ServiceSpec) => void Object.assign(spec.annotations?.labels ?? {}, labels);
+const runningOn = (world: World, ...services: Service[]) =>
+  services.flatMap(({ id }) => world.running(id).map(({ nodeId }) => nodeId));
+const errors = (world: World, { id }: Service) => world.wanted(id).map(taskError).join("\n");
+const origins = (world: World, { id }: Service) => pinnedBy(world.control.service(id) as Service);
+
+async function remove(world: World, ...services: Service[]) {
+  for (const { id } of services) await world.control.removeService(id);
+  await world.run(1_000);
+}
+
+/** Creates the services one by one, as the stock client does. */
+async function deployStack(world: World, ...file: Options[]) {
+  const services: Service[] = [];
+  for (const options of file)
+    services.push(await world.deploy({ ...options, labels: { ...STACK, ...options.labels } }));
+  await world.run(5_000);
+  return services;
+}
+
+test("only a plain volume that the service writes pins it", async (t) => {
+  const world = await swarm(t);
+  const withOptions = { ...volume("o"), volumeOptions: { driverConfig: { options: { device: "/mnt", o: "bind" } } } };
+  const plugin = { ...volume("p"), volumeOptions: { driverConfig: { name: "rexray" } } };
+  const others: Options[] = [
+    ...[bind, nfs, withOptions, plugin, volume("r", true), volume(""), volume("{{.Task.ID}}")].map((mount) => ({
+      mounts: [mount],
+    })),
+    { mode: "global" },
+    { labels: UNPINNED },
+  ];
+  for (const [at, options] of others.entries())
+    assert.deepEqual(origins(world, await world.deploy({ name: `s${at}`, ...options })), [], `s${at}`);
+  const db = await world.deploy({ mounts: [volume("own"), bind] });
+  assert.deepEqual([origins(world, db), world.control.pins().map(({ source }) => source)], [["default"], ["own"]]);
+  const { nodeId } = world.task(db);
+  await world.lose(nodeId, 600_000);
+  assert.equal(errors(world, db), `waiting for node ${nodeId}, which has volume own`);
+  await world.regain(nodeId);
+  await world.update(db, label(STAY));
+  assert.deepEqual(
+    world.control.pins().map(({ source }) => source),
+    ["own", "/srv/db"],
+  );
+});
+
+test("the commands override the label, and outlast the service", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: STAY });
+  await world.control.unpinService(db.id);
+  assert.deepEqual(origins(world, db), []);
+  await remove(world, db);
+  const again = await world.deploy();
+  assert.deepEqual(origins(world, again), []);
+  await world.control.pinService(again.id);
+  await remove(world, again);
+  assert.deepEqual(origins(world, await world.deploy({ labels: UNPINNED })), ["command"]);
+});
+
+test("a volume that a node has with options is shared storage, which pins nothing and delays nobody", async (t) => {
+  const world = await swarm(t);
+  const first = await world.deploy();
+  const second = await world.deploy({ name: "copy" });
+  await world.store.update((tx) => recordVolumesWithOptions(tx, first.id, ["data"], 0));
+  assert.deepEqual([origins(world, first), world.control.pins()], [[], []]);
+  await world.run(1_000);
+  assert.equal(runningOn(world, second).length, 1);
+});
+
+const site: Options[] = [
+  { name: "web", image: "web", replicas: 2, mounts: [volume("uploads")] },
+  { name: "worker", image: "worker", mounts: [volume("uploads"), volume("static")], constraints: ["node.id!=n1"] },
+  { name: "nginx", image: "nginx", replicas: 2, mounts: [volume("static", true)] },
+];
+for (const order of ["012", "021", "102", "120", "201", "210"]) {
+  test(`a group shares one node and is released together, if it is created in the order ${order}`, async (t) => {
+    const world = await swarm(t);
+    const services = await deployStack(world, ...[...order].map((at) => site[Number(at)] as Options));
+    const nodes = runningOn(world, ...services);
+    assert.deepEqual([nodes.length, new Set(nodes).size], [5, 1]);
+    await world.lose(nodes[0] as string, 60_000);
+    assert.deepEqual(runningOn(world, ...services), []);
+    await world.control.releaseSlot((services[0] as Service).id, 1n);
+    await world.run(5_000);
+    const moved = runningOn(world, ...services);
+    assert.deepEqual([moved.length, new Set(moved).size], [5, 1]);
+  });
+}
+
+test("members of a cluster get their own volumes, and none joins another's after a release", async (t) => {
+  const world = await swarm(t);
+  const member = (n: number) => ({ name: `etcd${n}`, env: [`N=${n}`], constraints: [`node.id==n${n}`] });
+  const [first, second] = (await deployStack(world, member(1), member(2))) as [Service, Service];
+  await world.run(600_000);
+  const third = await world.deploy(member(3));
+  assert.deepEqual(runningOn(world, first, second, third), ["n1", "n2", "n3"]);
+  assert.match(errors(world, third), /its constraints exclude volume data of etcd1 on n1/);
+  await remove(world, third);
+  await world.update(second, constrain("node.id==n1"));
+  await world.control.releaseSlot(second.id, 1n);
+  await world.run(5_000);
+  assert.match(errors(world, second), /^waiting for service etcd1/);
+});
+
+const endings: [string, (world: World, db: Service, renamed: Service) => Promise<unknown>, number][] = [
+  ["is removed", (world, db) => remove(world, db), 1],
+  ["is scaled to 0", (world, db) => world.update(db, scale(0n)), 1],
+  [
+    "drops the mount",
+    (world, db) => world.update(db, (spec) => Object.assign(spec.task?.runtime.value ?? {}, { mounts: [] })),
+    2,
+  ],
+  ["allows multiple writers", (world, db) => world.update(db, label(MULTIPLE)), 2],
+];
+for (const [how, end, count] of endings) {
+  test(`a renamed database with another variable waits until the old one ${how}`, async (t) => {
+    const world = await swarm(t);
+    const [db] = (await deployStack(world, {})) as [Service];
+    const { nodeId } = world.task(db);
+    await world.run(125_000);
+    const [renamed] = (await deployStack(world, { name: "postgres", env: ["TZ=CET"] })) as [Service];
+    assert.match(
+      world.control.writerWarnings(undefined, renamed).join(),
+      /^service postgres is waiting for service db/,
+    );
+    world.exit(world.task(db).id, 1);
+    world.elect();
+    await world.run(600_000);
+    assert.deepEqual([runningOn(world, db), runningOn(world, renamed)], [[nodeId], []]);
+    assert.match(errors(world, renamed), /docker service rm db.*skein\.placement\.writers=multiple/);
+    await end(world, db, renamed);
+    await world.run(5_000);
+    assert.deepEqual([runningOn(world, renamed), runningOn(world, db, renamed).length], [[nodeId], count]);
+  });
+}
+
+test("the old stack file does not bring a second writer back", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy();
+  world.stopMs = 10_000;
+  await world.control.removeService(db.id);
+  const renamed = await world.deploy({ name: "postgres" });
+  assert.equal(errors(world, renamed), "waiting for the removed service db to stop");
+  await world.run(15_000);
+  const old = await world.deploy();
+  await world.run(60_000);
+  assert.deepEqual([runningOn(world, renamed).length, runningOn(world, old).length], [1, 0]);
+});
+
+test("roles of one file do not wait for each other, also after the stack was removed; a later one does", async (t) => {
+  const world = await swarm(t);
+  const role = (name: string, rest = {}) => ({ name, env: [`MODE=${name}`], ...rest });
+  const roles = await deployStack(world, role("api"), role("worker"));
+  assert.equal(runningOn(world, ...roles).length, 2);
+  assert.match(world.control.writerWarnings(undefined, roles[1] as Service).join(), /can start beside api/);
+  await world.run(600_000);
+  await remove(world, ...roles);
+  assert.equal(runningOn(world, ...(await deployStack(world, role("worker"), role("api")))).length, 2);
+
+  const other = { mounts: [volume("other")] };
+  const [app, copy] = await deployStack(world, role("app", other), role("app", { ...other, name: "copy" }));
+  assert.match(errors(world, copy as Service), /^waiting for service app/);
+  await world.run(125_000);
+  const [late] = await deployStack(world, role("late", other));
+  assert.match(errors(world, late as Service), /^waiting for service app/);
+  const [peer] = await deployStack(world, role("peer", { ...other, labels: { "skein.volume.peers": "/app" } }));
+  assert.equal(runningOn(world, app as Service, peer as Service).length, 2);
+});
+
+test("another program is admitted, and so is a service that was pinned while it ran", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ constraints: ["node.id==n1"] });
+  const helper = await world.deploy({ name: "dump", image: "dump" });
+  const copy = await world.deploy({ name: "copy", labels: UNPINNED, constraints: ["node.id==n1"] });
+  await world.control.pinService(copy.id);
+  for (const one of [db, copy]) await world.update(one, force);
+  assert.deepEqual(runningOn(world, db, helper, copy), ["n1", "n1", "n1"]);
+});
+
+const scalings: [string, Options, object, number, number][] = [
+  ["wait", {}, {}, 1, 1],
+  ["wait under skein deploy", { labels: { ...STAY, "skein.replica.volumes": "shared" } }, {}, 1, 1],
+  ["get their own nodes if they are separate", {}, SEPARATE, 3, 3],
+  ["share the first one's volume if several writers are safe", {}, MULTIPLE, 4, 1],
+  ["spread with one replica for each node", { maxReplicas: 1n }, {}, 3, 3],
+  ["spread with the slot in the volume's name", { mounts: [volume("data-{{.Task.Slot}}")] }, {}, 4, 3],
+  ["wait if only one of the names has the slot", { mounts: [volume("own-{{.Task.Slot}}"), volume()] }, {}, 1, 1],
+  [
+    "wait for a bind mount beside a derived volume",
+    { labels: STAY, mounts: [bind, volume('{{if eq .Task.Slot "1"}}a{{else}}b{{.Task.Slot}}{{end}}')] },
+    {},
+    1,
+    1,
+  ],
+  ["start if there have been several", { replicas: 2 }, {}, 4, 3],
+];
+for (const [what, options, labels, tasks, nodes] of scalings) {
+  test(`further replicas ${what}`, async (t) => {
+    const world = await swarm(t);
+    const db = await world.deploy(options);
+    const { id } = world.task(db);
+    await world.update(db, scale(4n));
+    await world.update(db, label(labels));
+    await world.run(5_000);
+    const running = runningOn(world, db);
+    assert.deepEqual([running.length, new Set(running).size, world.task(db).id], [tasks, nodes, id]);
+    if (tasks === 1) assert.match(errors(world, db), /replica\.volumes=separate.*placement\.writers=multiple/);
+  });
+}
+
+test("a database stays single through a new deploy, also under another name", async (t) => {
+  const world = await swarm(t);
+  let db = await world.deploy();
+  const home = runningOn(world, db);
+  for (const name of ["db", "postgres"]) {
+    await remove(world, db);
+    db = await world.deploy({ name, replicas: 2 });
+    assert.deepEqual(runningOn(world, db), home);
+  }
+});
+
+test("a replica that is not the first slot keeps its data through scaling and a new deploy", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ replicas: 2, labels: UNPINNED });
+  const [lost = "", home] = world.nodesOf(db);
+  await world.lose(lost, 1_000);
+  await world.update(db, scale(1n));
+  await world.regain(lost);
+  await world.control.pinService(db.id);
+  for (const replicas of [2n, 1n, 0n, 1n]) await world.update(db, scale(replicas));
+  assert.deepEqual(runningOn(world, db), [home]);
+  await remove(world, db);
+  assert.deepEqual(runningOn(world, await world.deploy()), [home]);
+});
+
+test("the records of a volume end when it is deleted without a service, or with its node", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy();
+  const { nodeId } = world.task(db);
+  await world.store.update((tx) => endDeletedVolume(tx, nodeId, "data", true, 0));
+  assert.equal(world.control.pins().length, 1);
+  await remove(world, db);
+  await world.store.update((tx) => endDeletedVolume(tx, nodeId, "data", false, 0));
+  assert.deepEqual(world.store.view.all("pin"), []);
+  const fresh = await world.deploy({ replicas: 2 });
+  assert.deepEqual([runningOn(world, fresh).length, world.task(fresh).requiredVolumes], [2, []]);
+  const [kept, gone = ""] = world.nodesOf(fresh);
+  await remove(world, fresh);
+  await world.control.removeNode(gone, true);
+  assert.deepEqual(
+    world.control.pins().map((pin) => pin.nodeId),
+    [kept],
+  );
+});
+
+test("a deploy writes as much with 5,000 pins as with 50", async (t) => {
+  const written = async (length: number) => {
+    const world = await swarm(t);
+    await world.run(100);
+    const pins = Array.from({ length }, (_, n) =>
+      create(VolumePinSchema, { source: `v${n}`, serviceName: "old", nodeId: "n1" }),
+    );
+    await world.store.update((tx) => writePins(tx, pins));
+    let bytes = 0;
+    world.store.onCommit((changes) => {
+      for (const { kind, object } of changes) bytes += encode(kind, object).length;
+    });
+    await remove(world, await world.deploy());
+    return bytes;
+  };
+  assert.ok((await written(5_000)) < 1.1 * (await written(50)));
+});
