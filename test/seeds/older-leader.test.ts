@@ -1,6 +1,8 @@
-/** Leadership passes back and forth between this version and earlier releases, in the middle of each kind of replacement. */
+/** Leadership passes back and forth between this version and 0.6, in the middle of each kind of replacement. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { SCHEMA_VERSION, schemaPlugin, storedSchemaVersion } from "../../src/swarm/specs/schema-version.ts";
+import type { SimCluster } from "../sim/cluster/cluster.ts";
 import { leaderCode } from "../sim/cluster/leader.ts";
 import { isUp, type Observer } from "../sim/invariants/observer.ts";
 import { releaseIn } from "../sim/invariants/specs.ts";
@@ -9,16 +11,13 @@ import type { Definition } from "../sim/scenario/workload.ts";
 import { simulate } from "../sim/simulate.ts";
 import { current, leaderCodeOf } from "./older-leader.ts";
 
-const releases = { "0.5": "2274cd1c", "0.4": "98cdb596" };
+const RELEASE_0_6 = "f2eb8beb";
 
-/** Each leader applies its own rules to a rollout. The tests of failed releases below assert what must hold regardless. */
-const ignored = ["theTrialHolds", "aRolloutGetsOneBatch", "brokenSlotsGoFirst", "theRollbackTargetHolds"];
-
-/** The invariants of features that a release does not have. */
-const lacking: Record<string, string[]> = {
-  "0.5": ["pinnedSlotsKeepTheirHostNames"],
-  "0.4": ["pinnedSlotsKeepTheirHostNames", "unreachedSlotsKeepTheirVersion"],
-};
+/** A swarm of 0.6, whose manager `m2` has not been upgraded. */
+function beforeUpgrade(cluster: SimCluster): void {
+  cluster.schemaVersion = 0;
+  cluster.host("m2").lacksFeatures.add(schemaPlugin.name);
+}
 
 const web: Definition = { replicas: 4, healthCheck: true, delay: 3 };
 const release = (change: Definition = {}): Step => ({ do: "edit and deploy", service: "a", change });
@@ -58,31 +57,29 @@ const cases: Record<string, Pick<Scenario, "stack" | "steps"> & { result: RegExp
   },
 };
 
-for (const [version, commit] of Object.entries(releases)) {
-  for (const [name, { stack, steps, result }] of Object.entries(cases)) {
-    test(`${version}: ${name} keeps every invariant and ends`, async (t) => {
-      const versions = [current, await leaderCodeOf(commit)];
-      let term = 0;
-      t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
-      for (const first of [0, 1]) {
-        for (const [seed, wait] of [0, 0.5, 2, 4].entries()) {
-          term = first;
-          const elections: Step[] = Array(4).fill({ fault: "leader change", wait: 4 + wait });
-          const begun = steps.map((step) => (step === steps.at(-1) ? { ...step, wait } : step));
-          const { violations, log } = await simulate(
-            { seed, stack, steps: [...begun, ...elections] },
-            { ignored: [...ignored, ...(lacking[version] ?? [])] },
-          );
-          assert.deepEqual(violations, []);
-          assert.equal(term - first, 5, "five leaders");
-          assert.ok(
-            log.some((line) => result.test(line)),
-            log.slice(-20).join("\n"),
-          );
-        }
+for (const [name, { stack, steps, result }] of Object.entries(cases)) {
+  test(`${name} keeps every invariant and ends`, async (t) => {
+    const versions = [current, await leaderCodeOf(RELEASE_0_6)];
+    let term = 0;
+    t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
+    for (const first of [0, 1]) {
+      for (const [seed, wait] of [0, 0.5, 2, 4].entries()) {
+        term = first;
+        const elections: Step[] = Array(4).fill({ fault: "leader change", wait: 4 + wait });
+        const begun = steps.map((step) => (step === steps.at(-1) ? { ...step, wait } : step));
+        const { violations, log } = await simulate(
+          { seed, stack, steps: [...begun, ...elections] },
+          { beforeStart: beforeUpgrade },
+        );
+        assert.deepEqual(violations, []);
+        assert.equal(term - first, 5, "five leaders");
+        assert.ok(
+          log.some((line) => result.test(line)),
+          log.slice(-20).join("\n"),
+        );
       }
-    });
-  }
+    }
+  });
 }
 
 const FIRST = "RELEASE=0";
@@ -94,14 +91,12 @@ const rollback: Step = { do: "rollback", service: "a", wait: 40 };
 const crashes: Step = { outside: "a dependency is down", service: "a", seconds: 0.1 };
 
 interface Handover {
-  readonly with: readonly (keyof typeof releases)[];
   /** Who leads first. Each election changes that. */
   readonly first: "older" | "current";
   readonly service?: Definition;
   readonly steps: readonly Step[];
   /** At the end, how many of the three replicas run the first release, and the update's message. */
   readonly expected: [number, RegExp];
-  readonly ignored?: readonly string[];
 }
 
 const paused = /^update paused/;
@@ -110,19 +105,16 @@ const nfs = { mount: "nfs" } as const;
 
 const handovers: Record<string, Handover> = {
   "the batch of an older leader's failed release is inherited": {
-    with: ["0.5", "0.4"],
     first: "older",
     steps: [unstartable, election, deploy, crashing],
     expected: [2, paused],
   },
   "an older leader inherits the batch, and returns it": {
-    with: ["0.5"],
     first: "current",
     steps: [crashing, election, deploy, crashing, election, deploy, crashing],
     expected: [2, paused],
   },
   "a trial that an older leader has begun ends as a failure": {
-    with: ["0.5"],
     first: "older",
     service: { monitor: 20 },
     steps: [
@@ -132,7 +124,6 @@ const handovers: Record<string, Handover> = {
     expected: [2, paused],
   },
   "a trial that this version has begun ends as a failure": {
-    with: ["0.5"],
     first: "current",
     service: { monitor: 20 },
     steps: [
@@ -142,86 +133,92 @@ const handovers: Record<string, Handover> = {
     expected: [2, paused],
   },
   "the rollback target survives failed releases under both": {
-    with: ["0.5"],
     first: "older",
     steps: [crashing, election, crashing, election, crashing, election, rollback],
     expected: [3, rolledBack],
   },
   "the target of an older leader's failed release is kept": {
-    with: ["0.5", "0.4"],
     first: "older",
     steps: [unstartable, election, crashing, rollback],
     expected: [3, rolledBack],
   },
   "a spec that an older leader has deployed since the record is on trial": {
-    with: ["0.5", "0.4"],
     first: "current",
     steps: [election, unstartable, election, deploy, crashes],
     expected: [2, paused],
   },
   "an older leader keeps the versions of unreached slots": {
-    with: ["0.5"],
     first: "current",
     steps: [crashing, election, crashes],
     expected: [2, paused],
   },
   "no earlier version starts on data that an older leader's release has opened": {
-    with: ["0.5", "0.4"],
     first: "older",
     service: { ...nfs, healthCheck: true },
     steps: [{ ...crashing, wait: 8 }, election, crashes],
     expected: [0, paused],
   },
   "an older leader starts no earlier version on data that this version's release has opened": {
-    with: ["0.5"],
     first: "current",
     service: nfs,
     steps: [crashing, election, crashes],
     expected: [0, paused],
   },
   "the stored starts show that the data was not opened": {
-    with: ["0.5"],
     first: "older",
     service: nfs,
     steps: [release({ mistyped: true }), election, crashes],
     expected: [3, paused],
   },
-  "without stored starts, the data counts as opened": {
-    with: ["0.4"],
-    first: "older",
-    service: nfs,
-    steps: [release({ mistyped: true }), election, crashes],
-    expected: [0, paused],
-    // The invariant knows that no process has started, which no leader can know after 0.4.
-    ignored: ["unreachedSlotsKeepTheirVersion"],
-  },
 };
 
 for (const [name, handover] of Object.entries(handovers)) {
-  for (const version of handover.with) {
-    test(`${version}: ${name}`, async (t) => {
-      const versions = [current, await leaderCodeOf(releases[version])];
-      let term = handover.first === "current" ? 0 : 1;
-      t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
-      let found = { serving: -1, message: "" };
-      const afterStep = ({ view }: Observer) => {
-        const service = view.byName("service", "app_a") ?? assert.fail("the service is missing");
-        const serving = view.tasksOfService(service.id).filter((task) => isUp(task) && releaseIn(task.spec) === FIRST);
-        found = { serving: serving.length, message: service.updateStatus?.message ?? "" };
-      };
-      const scenario = { seed: 1, stack: { a: { replicas: 3, ...handover.service } }, steps: handover.steps };
-      const options = { ignored: [...ignored, ...(handover.ignored ?? [])], afterStep };
-      const { violations, log } = await simulate(scenario, options);
-      assert.deepEqual(violations, []);
-      assert.equal(
-        found.serving,
-        handover.expected[0],
-        log
-          .filter((line) => /STEP|service|: start/.test(line))
-          .slice(0, 60)
-          .join("\n"),
-      );
-      assert.match(found.message, handover.expected[1]);
-    });
-  }
+  test(name, async (t) => {
+    const versions = [current, await leaderCodeOf(RELEASE_0_6)];
+    let term = handover.first === "current" ? 0 : 1;
+    t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
+    let found = { serving: -1, message: "" };
+    const afterStep = ({ view }: Observer) => {
+      const service = view.byName("service", "app_a") ?? assert.fail("the service is missing");
+      const serving = view.tasksOfService(service.id).filter((task) => isUp(task) && releaseIn(task.spec) === FIRST);
+      found = { serving: serving.length, message: service.updateStatus?.message ?? "" };
+    };
+    const scenario = { seed: 1, stack: { a: { replicas: 3, ...handover.service } }, steps: handover.steps };
+    const options = { beforeStart: beforeUpgrade, afterStep };
+    const { violations, log } = await simulate(scenario, options);
+    assert.deepEqual(violations, []);
+    assert.equal(
+      found.serving,
+      handover.expected[0],
+      log
+        .filter((line) => /STEP|service|: start/.test(line))
+        .slice(0, 60)
+        .join("\n"),
+    );
+    assert.match(found.message, handover.expected[1]);
+  });
 }
+
+test("the store is migrated once the last manager is upgraded, and again after a restore; no task restarts", async (t) => {
+  const older = await leaderCodeOf(RELEASE_0_6);
+  let term = 0;
+  t.mock.method(leaderCode, "next", () => (term++ === 0 ? older : current));
+  const versions: number[] = [];
+  const taskSets = new Set<string>();
+  const afterStep = ({ cluster, running, view }: Observer) => {
+    versions.push(storedSchemaVersion(view));
+    taskSets.add(
+      running
+        .map(({ taskId }) => taskId)
+        .sort()
+        .join(),
+    );
+    cluster.host("m2").lacksFeatures.clear();
+  };
+  const steps: Step[] = [election, { fault: "daemon restart", host: "m2", seconds: 1 }, { do: "restore" }];
+  const stack = { a: web, b: { mount: "volume", stay: true } } as const;
+  const { violations } = await simulate({ seed: 1, stack, steps }, { beforeStart: beforeUpgrade, afterStep });
+  assert.deepEqual(violations, []);
+  assert.deepEqual(versions, [0, SCHEMA_VERSION, SCHEMA_VERSION]);
+  assert.equal(taskSets.size, 1);
+});

@@ -1,9 +1,6 @@
 /** Runs the leader of an earlier release in the simulation. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Dispatcher } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { checkCalls } from "../../src/swarm/calls/check-calls.ts";
-import type { MoveNodes } from "../../src/swarm/volumes/move-status.ts";
 import { forwardedWrites } from "../../src/swarm/manager/leadership/writes.ts";
 import type { Entry, StoreBackend } from "../../src/swarm/store/backend.ts";
 import { decodeObject, encode } from "../../src/swarm/store/objects.ts";
@@ -50,7 +47,7 @@ export async function leaderCodeOf(commit: string): Promise<typeof current> {
       const stored = entry.object();
       return {
         ...entry,
-        object: () => stored && (older.decodeObject ?? older.decode)(kind, encode(kind, stored), revision),
+        object: () => stored && older.decodeObject(kind, encode(kind, stored), revision),
       };
     };
     return {
@@ -83,22 +80,7 @@ export async function leaderCodeOf(commit: string): Promise<typeof current> {
     return { ...follower, ...Object.fromEntries(writes.map((name) => [name, leader[name]])) };
   }
 
-  /** Before 0.5, each check of a node had its own method. */
-  class VolumeMover extends older.VolumeMover {
-    constructor(store: unknown, nodes: MoveNodes, ...rest: unknown[]) {
-      const checks = (nodeId: string, signal?: AbortSignal) => {
-        const call = nodes.caller(nodeId, signal);
-        return {
-          task: (task: unknown, options: { fetch: boolean; incoming: string[] }) =>
-            call(checkCalls.task, { ...options, task: fromBinary(TaskSchema, older.encode("task", task)) }),
-          nestedVolumes: () => call(checkCalls.nestedVolumes, {}),
-        };
-      };
-      super(store, { ...nodes, checks }, ...rest);
-    }
-  }
-
-  return { ...older, VolumeMover, createControl, ObjectStore, Dispatcher: EncodingDispatcher };
+  return { ...older, migrateBeforeTerm: async () => {}, createControl, ObjectStore, Dispatcher: EncodingDispatcher };
 }
 
 // Timestamps can be encoded only if the wall clock has whole milliseconds, like the real one.

@@ -1,6 +1,7 @@
 /** Runs one scenario, and returns the invariants that it violated. Only one may run at a time in a process. */
 import { inspect } from "node:util";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { SimCluster } from "./cluster/cluster.ts";
 import { describeChange } from "./event-log.ts";
 import { isLooping, remainingProblems, slotsThatCouldWork } from "./invariants/convergence.ts";
 import type { Observer } from "./invariants/observer.ts";
@@ -22,14 +23,17 @@ export interface SimResult {
 interface SimOptions {
   /** A violation ends the run, unless its invariant is among these. */
   readonly ignored?: readonly string[];
+  readonly beforeStart?: (cluster: SimCluster) => void;
   /** Called when the wait of each of the scenario's steps is over. */
   readonly afterStep?: (swarm: Observer) => void;
 }
 
-export async function simulate(scenario: Scenario, { ignored = [], afterStep }: SimOptions = {}): Promise<SimResult> {
+export async function simulate(scenario: Scenario, options: SimOptions = {}): Promise<SimResult> {
+  const { ignored = [], beforeStart, afterStep } = options;
   using world = new SimWorld(scenario);
   const { cluster, swarm } = world;
   const violations = () => world.violations.filter(({ invariant }) => !ignored.includes(invariant));
+  beforeStart?.(cluster);
   await world.start();
   const steps: Step[] = [{ do: "deploy" }, { do: "back up", wait: 0 }, ...scenario.steps];
   for (const step of steps) {

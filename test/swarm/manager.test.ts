@@ -27,6 +27,7 @@ import {
   ServiceSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { IssuanceStatus_State, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { Managers } from "#proto/skein/swarm/managers_pb.js";
 import { systemClock } from "../../src/base/time/clock.ts";
 import { Channel, credentials, grpcCodeOf, status } from "../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../src/base/log.ts";
@@ -47,6 +48,7 @@ import { eventually } from "../support/wait.ts";
 import { taskToJson } from "../../src/api/swarm/convert/task.ts";
 import { Nodes } from "#proto/skein/swarm/nodes_pb.js";
 import { anonymousConnection } from "../../src/swarm/ca/transport.ts";
+import { SCHEMA_VERSION } from "../../src/swarm/specs/schema-version.ts";
 
 const encode = (text: string) => new TextEncoder().encode(text);
 const decode = (bytes: Uint8Array | undefined) => new TextDecoder().decode(bytes);
@@ -186,6 +188,19 @@ test("a Docker manager that wants to join is refused with a reason and leaves no
   using channel = disposable(secure(node));
   await assert.rejects(channel.client(RaftMembership).join({ addr: "10.0.0.9:2377" }), /can join it as a worker only/);
   assert.equal(manager.control.node(node.nodeId), undefined);
+});
+
+test("a new swarm has the current schema, and a node of 0.6 cannot join its managers", async () => {
+  assert.equal(manager.control.cluster().schemaVersion, SCHEMA_VERSION);
+  const node = await joinAs(tokens()?.manager ?? "");
+  using channel = disposable(secure(node));
+  const joined = channel.client(Managers).join({ addr: "127.0.0.1:1" });
+  await assert.rejects(joined, /cannot be a manager until it is upgraded: the swarm's store has schema version/);
+  assert.equal(manager.control.node(node.nodeId)?.managerStatus, undefined);
+  const { meta, spec } = manager.control.node(node.nodeId) ?? assert.fail("the node is not listed");
+  assert.ok(meta?.version && spec);
+  await manager.control.updateNode(node.nodeId, meta.version.index, { ...spec, desiredRole: NodeRole.WORKER });
+  await manager.control.removeNode(node.nodeId, true);
 });
 
 test("a session: assignments arrive, statuses are reported, addresses can be requested", async () => {

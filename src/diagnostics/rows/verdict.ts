@@ -129,14 +129,8 @@ function versionsIn(running: readonly Task[], isLatest: (task: Task) => boolean)
   });
 }
 
-/**
- * Whether the rollback was automatic. Leaders before 0.5.0 record no `failure`, `proofs` or `rollout`. Their
- * automatic rollbacks are recognized by the missing previous spec, which a manual rollback would have kept.
- */
 const wasRolledBackByItself = (service: Service): boolean =>
-  isRolledBack(service) &&
-  (service.updateStatus?.failure !== undefined ||
-    (!service.proofs && !storedRollout(service) && !service.previousSpec));
+  isRolledBack(service) && service.updateStatus?.failure !== undefined;
 
 function judge(rollout: Rollout): Judgement {
   const { service, wanted, done } = rollout;

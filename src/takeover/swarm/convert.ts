@@ -121,7 +121,6 @@ export function swarmStateForDocker(source: Reader, index: bigint, dockerVersion
         proofs: undefined,
         rollout: undefined,
         skipped: undefined,
-        undoneVersion: 0n,
       },
       index,
     );

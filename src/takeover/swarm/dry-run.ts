@@ -5,6 +5,7 @@ import { PluginDescriptionSchema, TaskState } from "#proto/docker/swarmkit/types
 import { createLogger } from "../../base/log.ts";
 import { VirtualClock } from "../../base/time/virtual-clock.ts";
 import { startControlLoops } from "../../swarm/manager/control-loops.ts";
+import { migrateBeforeTerm } from "../../swarm/manager/migrations/migrator.ts";
 import { isDirty } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { isOnNode } from "../../swarm/manager/tasks.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
@@ -59,6 +60,7 @@ export async function dryRun(imported: ImportedObjects, clusterId: string, now: 
   const backend = new MemoryBackend();
   await fillStore(backend, imported);
   const store = await ObjectStore.open(backend, clock, log);
+  await migrateBeforeTerm(store);
   await store.update(announceSchema);
   const loops = startControlLoops(store, clusterId, clock, log);
   await clock.advanceAsync(SIMULATED_MS);

@@ -18,6 +18,7 @@ import { SimRegistry } from "../fakes/registry.ts";
 import { SimHost } from "./host.ts";
 import { type SimLeader, startLeader } from "./leader.ts";
 import { createNode, createSwarm, LoggedBackend } from "./storage.ts";
+import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 
 export const hostNames = ["w1", "m1", "m2"] as const;
 export const COMMIT_MS = 6;
@@ -47,6 +48,8 @@ export class SimCluster {
   leader: SimLeader | undefined;
   /** The swarm is created with this `--task-history-limit`. */
   historyLimit = 5;
+  /** The version with which the store is created. */
+  schemaVersion = SCHEMA_VERSION;
   /** The longest that a write to the store takes. */
   commitMs = COMMIT_MS;
   /** The end of the latest fault or election. It may lie in the future. */
@@ -105,7 +108,7 @@ export class SimCluster {
   }
 
   async start(): Promise<void> {
-    await (await this.#observe()).update((tx) => createSwarm(tx, this.hosts, this.historyLimit));
+    await (await this.#observe()).update((tx) => createSwarm(tx, this.hosts, this.historyLimit, this.schemaVersion));
     this.leader = await startLeader(this, this.host("m1"));
     for (const host of this.hosts) host.reconcile();
     this.time.every(WRITE_MS, () => {

@@ -6,6 +6,7 @@ import { createControl } from "../../../src/swarm/manager/control/control.ts";
 import { startControlLoops } from "../../../src/swarm/manager/control-loops.ts";
 import { Dispatcher } from "../../../src/swarm/manager/dispatcher/dispatcher.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
+import { migrateBeforeTerm } from "../../../src/swarm/manager/migrations/migrator.ts";
 import { createAuthorizer } from "../../../src/swarm/manager/server/auth.ts";
 import { NodeTunnelBroker } from "../../../src/swarm/manager/server/node-tunnels.ts";
 import { lostBy } from "../../../src/swarm/manager/tasks.ts";
@@ -23,7 +24,7 @@ import { CLUSTER } from "./storage.ts";
 
 const PROBE_TIMEOUT_MS = 300;
 
-const current = { ObjectStore, Dispatcher, VolumeMover, startControlLoops, createControl };
+const current = { ObjectStore, Dispatcher, VolumeMover, migrateBeforeTerm, startControlLoops, createControl };
 
 /** The code that each new leader runs. A test of upgrades mocks this. */
 export const leaderCode = { next: () => current };
@@ -39,7 +40,8 @@ export interface SimLeader {
 }
 
 export async function startLeader(cluster: SimCluster, host: SimHost): Promise<SimLeader> {
-  const { ObjectStore, Dispatcher, VolumeMover, startControlLoops, createControl } = leaderCode.next();
+  const { ObjectStore, Dispatcher, VolumeMover, migrateBeforeTerm, startControlLoops, createControl } =
+    leaderCode.next();
   const clock = host.spawn();
   const log = cluster.loggerOf("leader");
   const { backend } = cluster;
@@ -55,6 +57,7 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
   };
   const store = await ObjectStore.open(slowBackend, clock, log);
   clock.killed.on(() => store.close());
+  await migrateBeforeTerm(store);
   const authority = createAuthorizer(
     ({ peer }) => ({ cn: cluster.hostAt(peer).nodeIds[Number(peer.split(":")[1])] ?? "", ou: WORKER_OU, o: CLUSTER }),
     CLUSTER,

@@ -8,7 +8,6 @@ import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import type { Transaction, Write } from "../../../src/swarm/store/transaction.ts";
 import { firstZoneOf } from "../fakes/hardware.ts";
 import type { SimHost } from "./host.ts";
-import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 
 export const CLUSTER = "cluster";
 
@@ -24,11 +23,16 @@ export class LoggedBackend extends MemoryBackend {
 }
 
 /** The objects of a swarm that these hosts have joined. */
-export function createSwarm(tx: Transaction, hosts: readonly SimHost[], historyLimit: number): void {
+export function createSwarm(
+  tx: Transaction,
+  hosts: readonly SimHost[],
+  historyLimit: number,
+  schemaVersion: number,
+): void {
   const rootCa = { caKey: Buffer.from("the key of the CA") };
   const settings = withClusterDefaults(create(ClusterSpecSchema));
   Object.assign(settings.orchestration ?? {}, { taskHistoryRetentionLimit: BigInt(historyLimit) });
-  tx.create("cluster", create(ClusterSchema, { id: CLUSTER, rootCa, spec: settings, schemaVersion: SCHEMA_VERSION }));
+  tx.create("cluster", create(ClusterSchema, { id: CLUSTER, rootCa, spec: settings, schemaVersion }));
   for (const name of ["ingress", "backend"]) {
     const spec = { annotations: { name }, driverConfig: { name: "overlay" }, ingress: name === "ingress" };
     tx.create("network", create(NetworkSchema, { id: name, spec }));

@@ -31,7 +31,7 @@ const manager = (id: string, reachability = RaftMemberStatus_Reachability.REACHA
 
 /** A manager `m1` with these faults. */
 async function hostWith(faults: Record<string, object>) {
-  const { local = {}, gossip = {}, network = {}, view = {}, nodes = [], services = [], store = [] } = faults;
+  const { local = {}, gossip = {}, network = {}, view = {}, nodes = [], services = [], store = [], cluster } = faults;
   const host = await testHost();
   const all = [manager("m1"), ...(nodes as ReturnType<typeof node>[])];
   const control = {
@@ -43,7 +43,7 @@ async function hostWith(faults: Record<string, object>) {
     networks: () => [],
     secrets: () => [],
     configs: () => [],
-    cluster: () => ({ volumePins: [], volumeMoves: [] }),
+    cluster: () => ({ volumePins: [], volumeMoves: [], ...cluster }),
     warnings: () => store,
     internalSecrets: () => [],
     isLeader: () => true,
@@ -103,6 +103,11 @@ const problems: [string, RegExp, Record<string, object>][] = [
     "disk-full",
     /^node w1 has disk pressure/,
     { nodes: [node("w1", { description: { hostname: "w1", engine: { plugins: [diskPressurePlugin] } } })] },
+  ],
+  [
+    "migration-waiting",
+    /^node m1: the migration of the swarm's store waits for this manager.*docker node demote m1/,
+    { cluster: { schemaVersion: 0 } },
   ],
   ["service-tasks", /^service web: is starting/, { services: [web] }],
   ["gossip-keys", /waiting for its keys/, { gossip: { keys: [] } }],

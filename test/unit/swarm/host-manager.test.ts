@@ -4,16 +4,20 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { VirtualClock } from "../../../src/base/time/virtual-clock.ts";
 import { readCredentials } from "../../../src/swarm/ca/files.ts";
 import { bootstrapCluster } from "../../../src/swarm/manager/bootstrap.ts";
 import { HostManager } from "../../../src/swarm/manager/host-manager.ts";
 import type { StoreMemberOptions } from "../../../src/swarm/manager/store-member.ts";
+import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
+import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 
 /** Its etcd never finds a quorum. */
 async function restarted(t: TestContext) {
-  const opening = Promise.withResolvers<never>();
+  const opening = Promise.withResolvers<unknown>();
   const steps: string[] = [];
   const stateDir = mkdtempSync(join(tmpdir(), "skein-host-manager-"));
   t.after(() => rmSync(stateDir, { recursive: true }));
@@ -70,4 +74,12 @@ test("a store that fails because the manager stops is not reported", async (t) =
   opening.reject(new Error("aborted"));
   await Promise.all([closed, clock.advanceAsync(1_000)]);
   assert.deepEqual(failures, []);
+});
+
+test("a manager refuses a store of a later schema version", async (t) => {
+  const { manager, opening } = await restarted(t);
+  const view = new ObjectTables();
+  view.put("cluster", create(ClusterSchema, { id: manager.clusterId, schemaVersion: SCHEMA_VERSION + 1 }));
+  opening.resolve({ store: { view } });
+  await assert.rejects(manager.failed, /store has schema version \d+, and this version of Skein reads only .*upgrade/);
 });

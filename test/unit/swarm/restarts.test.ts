@@ -1,6 +1,7 @@
 /** Permanently stopped tasks. Only updates and rollbacks restart their slots. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   NodeStatus_State,
@@ -117,6 +118,11 @@ test("an update of a global service leaves paused nodes alone until they are act
 test("a new leader recovers the restart counts", async () => {
   const world = await withNodes(3);
   fates(world);
+  // The history is shorter than the attempts.
+  const everStored = new Map<string, Task>();
+  world.store.onCommit((changes) => {
+    for (const { kind, object } of changes) if (kind === "task") everStored.set(object.id, object);
+  });
   const spec = service(1, { task: work("bad", ANY, 7n) });
   const { id } = await world.control.createService(spec);
   const job = await world.control.createService(
@@ -126,14 +132,16 @@ test("a new leader recovers the restart counts", async () => {
     }),
   );
   await world.run(60_000);
-  const tried = (of: string) => world.store.view.tasksOfService(of).map((one) => `${one.slot} ${stateOf(one)}`);
+  const tried = (of: string) =>
+    [...everStored.values()].filter(({ serviceId }) => serviceId === of).map((task) => `${task.slot} ${stateOf(task)}`);
   assert.deepEqual(tried(id), Array(8).fill(`1 ${TaskState.FAILED}`));
   assert.deepEqual(tried(job.id), Array(8).fill(`0 ${TaskState.FAILED}`), "the first slot of a job, on whatever nodes");
   for (let i = 0; i < 3; i++) {
     world.elect();
     await world.run(60_000);
   }
-  assert.equal(tried(id).length, 8);
+  assert.deepEqual([tried(id).length, tried(job.id).length], [8, 8]);
+  assert.equal(world.store.view.tasksOfService(id).length, 5);
   assert.equal(tried(job.id).length, 8);
   world.close();
 });

@@ -29,12 +29,12 @@ test("a service from Docker or an earlier release has passed if no update is unf
   const { id } = await world.deploy("web", 1, { update: { monitor: { seconds: 60n } } });
   const stored = () => world.control.service(id) ?? assert.fail("no such service");
   assert.equal(stored().rollout?.passed, false);
-  await world.store.update((tx) => tx.update("service", { ...stored(), rollout: undefined }));
   const events: unknown[] = [];
-  world.control.onChange((change) => void events.push(eventOf(change)));
+  world.control.onChange((change) => void (change.kind === "service" && events.push(eventOf(change))));
+  await world.upgradeFrom((tx) => tx.update("service", { ...stored(), rollout: undefined }));
   await world.run(100);
   assert.equal(stored().rollout?.passed, true);
-  assert.deepEqual(events, [undefined]);
+  assert.deepEqual(events, [undefined, undefined]);
 });
 
 /** Two replicas, of which a failed release without their secret has taken the first. */
@@ -118,7 +118,7 @@ async function serviceOf(t: TestContext, replicas: number, change: object = cont
       await world.run(ms);
     },
     async store(change: Partial<Service>) {
-      await world.store.update((tx) => tx.update("service", { ...stored(), ...change }));
+      await world.upgradeFrom((tx) => tx.update("service", { ...stored(), ...change }));
       await world.run(100);
     },
   };

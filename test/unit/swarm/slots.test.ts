@@ -1,14 +1,12 @@
 /** The model of docs/internals/slots.md: how a slot is read, and how causes combine. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { create } from "@bufbuild/protobuf";
 import { durationFromMs, timestampFromMs } from "@bufbuild/protobuf/wkt";
-import { type Service, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { TaskState, UpdateConfig_FailureAction, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
+import { UpdateConfig_FailureAction, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { storedInputs } from "../../../src/swarm/manager/orchestrator/inputs.ts";
 import { readSlots } from "../../../src/swarm/manager/orchestrator/slots/scaling.ts";
-import { lastHolder } from "../../../src/swarm/manager/orchestrator/tasks/task.ts";
 import { isUpdateWaiting } from "../../../src/swarm/manager/orchestrator/updates/update-status.ts";
 import { containerOf } from "./support/changes.ts";
 import { startFirst, swarm } from "./support/moves.ts";
@@ -131,7 +129,7 @@ test("deploying the old spec again cancels all successors at once, as a complete
   assert.deepEqual([world.wanted(web.id).map(({ id }) => id), statusOf(world, web).state], [before, COMPLETED]);
 });
 
-test("an update's message counts only if an older manager wrote it", async (t) => {
+test("whether an update waits does not depend on its message", async (t) => {
   const world = await swarm(t);
   const web = await world.deploy("web", 1);
   await world.update(
@@ -143,13 +141,4 @@ test("an update's message counts only if an older manager wrote it", async (t) =
   const waits = (status: object) => isUpdateWaiting({ updateStatus: { state: UPDATING, ...status } } as Service);
   assert.equal(waits({ waiting, message: "reworded" }), true);
   assert.equal(waits({ waiting: false, message }), false);
-  assert.equal(waits({ message }), true);
-  assert.equal(waits({ message: "update in progress" }), false);
-});
-
-test("the record of a failed fetch never counts as a slot's last task, even if 0.5 stored it without a mark", () => {
-  const rejected = { state: TaskState.REJECTED, message: "preparing" };
-  const byNode = create(TaskSchema, { status: { ...rejected, appliedBy: "manager" } });
-  const records = [create(TaskSchema, { status: rejected }), create(TaskSchema, { neverHeldSlot: true })];
-  assert.equal(lastHolder([byNode, ...records]), byNode);
 });

@@ -367,7 +367,7 @@ function rolled(service: Service, tx: Reader, options: ControlOptions): Service 
   if (isJob(service)) return updatedService(service, service.previousSpec, tx, options);
   // A second rollback undoes the first, unless that was automatic or left the target unchanged.
   return {
-    ...rolledBack(service, "manually requested rollback", options.clock.now(), tx),
+    ...rolledBack(service, "manually requested rollback", options.clock.now()),
     ...rollbackTargetAfter(service, service.previousSpec, tx),
     skipped: undefined,
   };

@@ -1,9 +1,10 @@
-/** The writes that a new, restored or force-recreated swarm needs before its first leadership term. */
+/** The writes that a new, upgraded, restored or force-recreated swarm needs before its first leadership term. */
 import { existsSync, rmSync } from "node:fs";
 import type { ObjectStore } from "../../store/store.ts";
 import { markRestored } from "../allocator/holdings.ts";
 import { createFirstObjects } from "../bootstrap.ts";
 import { forgetOtherManagers } from "../leadership/force-new.ts";
+import { migrateBeforeTerm } from "../migrations/migrator.ts";
 import type { ForkRecord } from "../split-brain/fork-record.ts";
 import { type ManagerOptions, restoreMarker } from "../types.ts";
 import type { ManagerPeers } from "./peers.ts";
@@ -41,6 +42,7 @@ export class FirstTerm {
       peers.follow(store.view);
       forks.setPending(false);
     }
+    await migrateBeforeTerm(store);
     if (!existsSync(restoreMarker(stateDir))) return;
     await store.update((tx) => markRestored(tx, Math.random()));
     this.forgetRestore();

@@ -141,5 +141,5 @@ export function currentRun(service: Service, facts: JobFacts): JobRun {
   const recorded = recordOf(service);
   const run = recorded ?? unrecordedRun(service);
   if (recorded || run.state === NONE) return run;
-  return endedRun(run, service, facts, (task) => shouldRestart(service, task, () => facts.tasks)) ?? run;
+  return endedRun(run, service, facts, shouldRestart) ?? run;
 }

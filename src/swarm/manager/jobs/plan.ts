@@ -34,7 +34,7 @@ function withEndedRun(world: OrchestratorInputs): Service | undefined {
   const facts = jobFactsOf(service, view);
   if (facts.tasks.some((task) => isOfCurrentRun(task, service) && mayStillRun(task, world))) return undefined;
   if (awaitsCommit(facts)) world.wake(world.now + RECHECK_MS);
-  const current = endedRun(run, service, facts, (task) => shouldRestart(service, task, () => facts.tasks));
+  const current = endedRun(run, service, facts, shouldRestart);
   return current && withRuns({ ...service, startHold: "" }, { current });
 }
 

@@ -2,6 +2,14 @@
  * The migrations of the swarm's store, oldest first. A store of schema version N has completed the first N, so a
  * released entry is never moved or removed. Append a new one here, and its name to `specs/schema-version.ts`.
  */
+import { missingSlotRecords } from "./slot-records.ts";
 import type { Migration } from "./types.ts";
 
-export const migrations: readonly Migration[] = [];
+export const migrations: readonly Migration[] = [
+  {
+    name: "slot-records",
+    description: "store each service's rollout and each slot's restart attempts",
+    writesEarly: true,
+    remaining: missingSlotRecords,
+  },
+];

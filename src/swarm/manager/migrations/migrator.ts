@@ -39,6 +39,12 @@ function advance(tx: Transaction, list: readonly Migration[], limit: number): Mi
   return migration;
 }
 
+/** Call before the loops and the control API start. See `Migration.writesEarly`. */
+export async function migrateBeforeTerm(store: ObjectStore): Promise<void> {
+  const next = migrations[storedSchemaVersion(store.view)];
+  if (next?.writesEarly) await store.batch([...next.remaining(store.view)], apply);
+}
+
 export function startMigrator(store: ObjectStore, clock: Clock, log: Logger, list = migrations): { close(): void } {
   let limit = WRITES_PER_TRANSACTION;
   const markIfDue = () => {

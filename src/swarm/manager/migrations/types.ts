@@ -12,6 +12,11 @@ export interface Migration {
   /** What it does, for the log. */
   readonly description: string;
   /**
+   * Set if the previous release reads and maintains the new records. They are then written before each term, without
+   * waiting for the other managers, so the loops need not ask `isMigrated`. It holds only while no earlier one waits.
+   */
+  readonly writesEarly?: true;
+  /**
    * The writes that remain, at most one for each object. It must be pure, and yield nothing for what is done already.
    *
    * It runs inside each transaction, so it sees all that the loops and users have written. A transaction applies the

@@ -74,7 +74,7 @@ export function hasWorkedFor(task: Task, ms: number, world: OrchestratorInputs):
 export function storedInputs(service: Service, view: Reader, wall: number): OrchestratorInputs {
   return {
     service,
-    rollout: rolloutOf(service, view),
+    rollout: rolloutOf(service),
     view,
     cluster: view.all("cluster")[0],
     node: (id) => view.get("node", id),

@@ -70,7 +70,7 @@ function fill(place: JobPlace, tasks: readonly Task[], world: OrchestratorInputs
   const mayCountAsFailure = last && isDesiredRunning(last) && (recordOf(service) || isOverdueLiveJob(last, world));
   if (mayCountAsFailure && !world.isPreview) return [];
   const isRestart = last && hasAttemptFailed(last, service);
-  if (isRestart && !shouldRestart(service, last, () => before)) return [];
+  if (isRestart && !shouldRestart(last)) return [];
   if (isRestart && !hasPassed(stateSince(last, world) + restartDelayMs(service), world)) return [];
   const task = nextTask(slotHistory(place, before, world.wall), last, TaskState.COMPLETE, world);
   if (isRestart && task.restarts) task.restarts = withRestart(task.restarts, last);

@@ -245,7 +245,7 @@ export class Orchestrator {
     this.#wakeAt.delete(id);
     const world: OrchestratorInputs = {
       service,
-      rollout: rolloutOf(service, view),
+      rollout: rolloutOf(service),
       view,
       cluster: view.get("cluster", this.#clusterId),
       node: (nodeId) => view.get("node", nodeId),

@@ -13,9 +13,8 @@ import { TASK_HISTORY } from "../defaults.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isOver, slotOf, stateOf } from "../tasks.ts";
 import { taskVersionKey } from "./rollouts/version.ts";
-import { historyLimit } from "./tasks/restarts.ts";
 import { byAge, lastHolder } from "./tasks/task.ts";
-import { asRun, isOfCurrentRun } from "../jobs/record.ts";
+import { isOfCurrentRun } from "../jobs/record.ts";
 
 const DEBOUNCE_MS = 100;
 
@@ -107,10 +106,9 @@ export class Reaper {
       // A job's earlier runs must not displace the attempts of the current one. `jobs.ts` limits them.
       const tasks = view.tasksOfService(serviceId).filter((task) => !service || isOfCurrentRun(task, service));
       const slots = Map.groupBy(tasks, (task) => `${serviceId} ${slotOf(task)}`);
-      const kept = historyLimit(service && asRun(service), limit);
       for (const key of keys) {
         const slot = slots.get(key) ?? [];
-        const surplus = surplusHistory(slot, kept);
+        const surplus = surplusHistory(slot, limit);
         for (const { id } of surplus) doomed.add(id);
         const remaining = slot.filter(({ id }) => !doomed.has(id));
         for (const task of surplus) {

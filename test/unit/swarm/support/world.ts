@@ -18,10 +18,12 @@ import { withClusterDefaults } from "../../../../src/swarm/manager/bootstrap.ts"
 import { createControl } from "../../../../src/swarm/manager/control/control.ts";
 import { LogBroker } from "../../../../src/swarm/manager/logs/log-broker.ts";
 import { startControlLoops } from "../../../../src/swarm/manager/control-loops.ts";
+import { migrateBeforeTerm } from "../../../../src/swarm/manager/migrations/migrator.ts";
 import { StatusWriter } from "../../../../src/swarm/manager/dispatcher/status.ts";
 import type { CheckStart, FetchImage } from "../../../../src/swarm/manager/orchestrator/fetching/image-fetches.ts";
 import { isDesiredRunning, stateOf } from "../../../../src/swarm/manager/tasks.ts";
 import { ObjectStore } from "../../../../src/swarm/store/store.ts";
+import type { Transaction } from "../../../../src/swarm/store/transaction.ts";
 import type { ControlApi } from "../../../../src/swarm/types.ts";
 import { MemoryBackend } from "../../../../src/swarm/store/memory-backend.ts";
 import { VirtualClock } from "../../../support/virtual-clock.ts";
@@ -56,6 +58,8 @@ export interface World {
   exit(taskId: string, code: number): void;
   /** Another leader takes over, which knows the store only. */
   elect(): void;
+  /** Another leader takes over a store of schema version 0, after `change` has given it an older leader's records. */
+  upgradeFrom(change: (tx: Transaction) => void): Promise<void>;
   close(): void;
 }
 
@@ -164,6 +168,15 @@ export async function createWorld(
     elect: () => {
       loops.close();
       loops = startControlLoops(store, CLUSTER, clock, nullLogger, fetchImage, checkStart);
+    },
+    async upgradeFrom(change) {
+      loops.close();
+      await store.update((tx) => {
+        change(tx);
+        for (const cluster of tx.all("cluster")) tx.update("cluster", { ...cluster, schemaVersion: 0 });
+      });
+      await migrateBeforeTerm(store);
+      world.elect();
     },
     close: () => {
       loops.close();

@@ -13,7 +13,6 @@ import { durationMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
 import { isDesiredRunning, isJob } from "../../tasks.ts";
 import { isSameEndpointSpec } from "../tasks/task.ts";
 import { isRolledBack, isUpdateCompleted, isUpdatePaused } from "../updates/update-status.ts";
-import { rebuiltRollout } from "./upgrade.ts";
 import { specVersionKey, taskVersionKey } from "./version.ts";
 
 const MAX_TRIAL_MS = 60_000;
@@ -29,9 +28,10 @@ export const storedRollout = ({ rollout, proofs, specVersion }: Service): Rollou
 export const passed = (rollout: Rollout): Rollout => ({ ...rollout, passed: true, batch: [], started: [] });
 
 /** The service's record, with what its update's status adds. */
-export function rolloutOf(service: Service, view: Reader): Rollout {
-  if (isJob(service)) return create(RolloutSchema, { passed: true });
-  const rollout = storedRollout(service) ?? rebuiltRollout(service, view);
+export function rolloutOf(service: Service, _view?: Reader): Rollout {
+  const { rollout } = service;
+  if (!rollout || isJob(service))
+    return create(RolloutSchema, { specVersion: service.specVersion?.index, passed: true });
   if (rollout.passed) return rollout;
   if (isUpdateCompleted(service)) return passed(rollout);
   return isUpdatePaused(service) && !rollout.failed ? { ...rollout, failed: true } : rollout;
@@ -69,7 +69,7 @@ export function nextRollout(specVersion: bigint, last?: Rollout, firstVersion = 
 
 /** The fields of the service that hold its rollout once `next` is deployed as `specVersion`. */
 export function rolloutAfterDeploy(service: Service, next: ServiceSpec, specVersion: bigint, view: Reader) {
-  const last = rolloutOf(service, view);
+  const last = rolloutOf(service);
   const continues = continuesRollout(service.spec, next);
   const staysPaused =
     continues && isOnTrial({ service, rollout: last }) && isUpdatePaused(service) && onlyScales(service, next, view);

@@ -22,7 +22,7 @@ const MAX_NAMED_SOURCES = 5;
 export function rollbackTargetAfter(service: Service, next: ServiceSpec, view: Reader): Partial<Service> {
   const { spec, specVersion, previousSpec, previousSpecVersion, skipped } = service;
   if (isHeldBack(service, view)) return {};
-  const { passed, begun, failed, started } = rolloutOf(service, view);
+  const { passed, begun, failed, started } = rolloutOf(service);
   const continues = continuesRollout(spec, next);
   if (passed || (begun && !failed && !continues) || !previousSpec || !hasTrials(service)) {
     return { previousSpec: spec, previousSpecVersion: specVersion, skipped: undefined };
@@ -50,11 +50,11 @@ function isHeldBack(service: Service, view: Reader): boolean {
 }
 
 /** The service with its target as the spec. */
-export function rolledBack(service: Service, message: string, wall: number, view: Reader): Service {
+export function rolledBack(service: Service, message: string, wall: number): Service {
   const left = service.specVersion?.index ?? 0n;
   const state = UpdateStatus_UpdateState.ROLLBACK_STARTED;
   const specVersion = service.previousSpecVersion?.index ?? 0n;
-  const last = rolloutOf(service, view);
+  const last = rolloutOf(service);
   const staysPassed = last.passed && service.previousSpec && continuesRollout(service.spec, service.previousSpec);
   return {
     ...service,
@@ -63,7 +63,6 @@ export function rolledBack(service: Service, message: string, wall: number, view
     previousSpec: undefined,
     previousSpecVersion: undefined,
     skipped: undefined,
-    undoneVersion: left > service.undoneVersion ? left : service.undoneVersion,
     proofs: undefined,
     rollout: staysPassed ? { ...last, specVersion } : nextRollout(specVersion, last, left + 1n),
     updateStatus: create(UpdateStatusSchema, { state, message, startedAt: timestampFromMs(wall) }),

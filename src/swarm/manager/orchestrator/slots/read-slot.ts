@@ -37,7 +37,7 @@ export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf
   if (!current) return readVacant(found, world);
   const slot = readFailover(current, found, world) ?? readOccupied(current, found, world);
   const marked = (stop: TaskStop): TaskStop =>
-    byAge(current, stop.task) < 0 ? { ...stop, isCancelled: true, isFinal: hasExitedForGood(stop.task, world) } : stop;
+    byAge(current, stop.task) < 0 ? { ...stop, isCancelled: true, isFinal: hasExitedForGood(stop.task) } : stop;
   return { ...slot, stops: slot.stops.map(marked) };
 }
 
@@ -70,16 +70,13 @@ function readVacant({ history, stops, ended }: ClassifiedTasks, world: Orchestra
   const last = lastHolder(history.tasks);
   if (!last || last.desiredState >= TaskState.REMOVE) return empty;
   // A global service starts again on a node that returns, whatever its restart condition.
-  const isFinished = hasExitedForGood(last, world) || (neverRestarts(last) && !isGlobal(world.service));
+  const isFinished = hasExitedForGood(last) || (neverRestarts(last) && !isGlobal(world.service));
   return isFinished ? { ...history, phase: "finished", last, stops, update: updateOf(last, world) } : empty;
 }
 
-const restarts = (task: Task, { service, view }: OrchestratorInputs): boolean =>
-  shouldRestart(service, task, () => view.tasksOfService(service.id));
-
 /** Whether a task that cannot continue gets a replacement. */
 function isReplaced({ task, reason }: OwnStop, world: OrchestratorInputs): boolean {
-  if (reason === "restart") return restarts(task, world);
+  if (reason === "restart") return shouldRestart(task);
   if (reason === "removed" || isGlobal(world.service)) return false;
   // What an operator has requested overrides the restart condition, as an update does.
   if (reason === "volume move" || reason === "request") return !isOneOff(task.serviceAnnotations);
@@ -87,9 +84,9 @@ function isReplaced({ task, reason }: OwnStop, world: OrchestratorInputs): boole
 }
 
 /** Whether the task exited by itself and must not be restarted. */
-export function hasExitedForGood(task: Task, world: OrchestratorInputs): boolean {
+export function hasExitedForGood(task: Task): boolean {
   if (!hasExitedByItself(task) || task.desiredState >= TaskState.REMOVE) return false;
-  return !restarts(task, world);
+  return !shouldRestart(task);
 }
 
 /**
@@ -135,7 +132,7 @@ function readOccupied(current: Task, found: ClassifiedTasks, world: Orchestrator
   let update = updateOf(current, world);
   const last = lastHolder(history.tasks) ?? current;
   if (update !== "none" && !candidate && !restart && last !== current) {
-    if (isOfVersion(world.service, last) && hasExitedForGood(last, world)) update = "failed";
+    if (isOfVersion(world.service, last) && hasExitedForGood(last)) update = "failed";
   }
 
   const cancelledMove = reasonToCancelMove(current, candidate, update, world);

@@ -119,7 +119,7 @@ function continueFailover(slot: OccupiedSlot, world: OrchestratorInputs): SlotSt
   const handover = handoverStop(slot, world);
   if (handover) return [stop(handover)];
   const last = lastHolder(slot.tasks) ?? current;
-  if (successor || (!retry && last.failoverOf === current.id && hasExitedForGood(last, world))) return [];
+  if (successor || (!retry && last.failoverOf === current.id && hasExitedForGood(last))) return [];
   const task = { ...nextTask(slot, retry?.task ?? current, READY, world), failoverOf: current.id };
   return retry ? replaceEnded(retry.task, retry.reason, task, world) : [{ do: "create", task }];
 }
@@ -163,7 +163,7 @@ function beginMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
 function continueMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
   const { current, successor, retry, cause } = slot;
   if (successor || retry) return [wait(current, { for: handoverOf(cause, current, world.service).wait })];
-  if (hasExitedForGood(lastHolder(slot.tasks) ?? current, world)) return [wait(current, { for: "drain deadline" })];
+  if (hasExitedForGood(lastHolder(slot.tasks) ?? current)) return [wait(current, { for: "drain deadline" })];
   return beginMove(slot, world);
 }
 

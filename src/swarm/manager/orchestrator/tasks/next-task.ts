@@ -57,7 +57,7 @@ function inheriting(task: Task, slot: SlotHistory, replaced: Task | undefined, w
   const { service } = world;
   if (task.spec?.restart?.maxAttempts) {
     const inherits = replaced && sharesAttempts(replaced, task);
-    task.restarts = inherits ? restartsOf(replaced, service, () => slot.tasks) : create(RestartsSchema);
+    task.restarts = inherits ? restartsOf(replaced) : create(RestartsSchema);
   }
   if (isJob(service)) return task;
   task.displaces = takesPlaceOf(replaced, task, world);

@@ -3,17 +3,12 @@ import { create } from "@bufbuild/protobuf";
 import { type Restarts, RestartsSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { durationMs, RESTART_DELAY_MS, timestampMs } from "../../defaults.ts";
-import { slotOf, stateOf } from "../../tasks.ts";
-import { byAge } from "./task.ts";
+import { stateOf } from "../../tasks.ts";
 
 export const restartDelayMs = (service: Service) => durationMs(service.spec?.task?.restart?.delay, RESTART_DELAY_MS);
 
 /** The limit in the policy that the task was created with; 0 means unlimited. */
 const maxAttempts = ({ spec }: Pick<Task, "spec">) => Number(spec?.restart?.maxAttempts ?? 0n);
-
-/** The key of a task's slot. Job slots start at 0, which for other services means "no slot". */
-const placeOf = (service: Service, task: Task) =>
-  service.spec?.mode.case === "replicatedJob" ? String(task.slot) : slotOf(task);
 
 /** Attempts count from zero when this changes. Each run of a job has its own, also if the spec is the same. */
 const versionOf = (task: Task): bigint => (task.jobIteration ?? task.specVersion)?.index ?? 0n;
@@ -40,31 +35,17 @@ export function withRestart(restarts: Restarts, ended: Task): Restarts {
   return { ...restarts, count: count + 1, timesMs: hasWindow ? [...timesMs, endedAt(ended)] : [] };
 }
 
-/** The attempts that led to `task`. Docker and managers before 0.6.0 do not store them, so `others` must show them. */
-export function restartsOf(task: Task, service: Service, others: () => readonly Task[]): Restarts {
-  if (task.restarts) return task.restarts;
-  return others()
-    .filter((other) => placeOf(service, other) === placeOf(service, task) && byAge(other, task) < 0)
-    .filter((other) => hasExitedByItself(other) && sharesAttempts(other, task))
-    .sort(byAge)
-    .reduce(withRestart, create(RestartsSchema));
-}
+/** The attempts that led to `task`. */
+export const restartsOf = (task: Task): Restarts => task.restarts ?? create(RestartsSchema);
 
 /**
  * Whether an exited task should be replaced, under the policy that it was created with. A new policy takes effect
  * through an update.
  */
-export function shouldRestart(service: Service, task: Task, others: () => readonly Task[]): boolean {
+export function shouldRestart(task: Task): boolean {
   const condition = task.spec?.restart?.condition ?? RestartPolicy_RestartCondition.ANY;
   if (condition === RestartPolicy_RestartCondition.NONE || task.noRetry) return false;
   if (condition === RestartPolicy_RestartCondition.ON_FAILURE && stateOf(task) === TaskState.COMPLETE) return false;
   const max = maxAttempts(task);
-  return max === 0 || stillCounted(restartsOf(task, service, others), task).count < max;
-}
-
-/** How many tasks to retain per slot; negative means all. An older leader counts a slot's attempts from them. */
-export function historyLimit(service: Service | undefined, limit: number): number {
-  if (!service || limit < 0) return limit;
-  const attempts = Number(service.spec?.task?.restart?.maxAttempts ?? 0n);
-  return attempts > 0 ? Math.max(limit, attempts + 1) : limit;
+  return max === 0 || stillCounted(restartsOf(task), task).count < max;
 }

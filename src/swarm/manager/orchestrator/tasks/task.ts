@@ -203,16 +203,12 @@ export function tasksBySlot(tasks: readonly Task[]): Map<string, Task[]> {
   return slots;
 }
 
-/** Version 0.5 stored the record of a failed fetch without `neverHeldSlot`, and with this status. */
-const isUnmarkedFailedFetch = ({ status }: Task): boolean =>
-  status?.state === TaskState.REJECTED && status.message === "preparing" && status.appliedBy === "";
-
 /**
  * The newest task that has held the slot, was about to, or was its successor and is not restarted. It is the slot's
  * state, so it is never deleted as history.
  */
 export const lastHolder = (oldestFirst: readonly Task[]): Task | undefined =>
-  oldestFirst.findLast((task) => (!task.neverHeldSlot || task.noRetry) && !isUnmarkedFailedFetch(task));
+  oldestFirst.findLast((task) => !task.neverHeldSlot || task.noRetry);
 
 /** The newest of a slot's tasks that was started on a node. */
 export const lastStarted = (slot: readonly Task[]): Task | undefined => slot.filter(hasStarted).sort(byAge).at(-1);

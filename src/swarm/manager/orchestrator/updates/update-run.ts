@@ -337,5 +337,5 @@ function failureAction(failed: Task, world: OrchestratorInputs): ServiceEdit | u
   const obstacle = world.rollbackObstacle();
   if (obstacle !== undefined) return paused(service, `${dueTo(failed)}; it cannot be rolled back: ${obstacle}`, wall);
   const message = [`update rolled back ${dueTo(failed)}`, ...skippedVersionWarnings(service)].join("; ");
-  return (current) => rolledBack(current, message, wall, world.view);
+  return (current) => rolledBack(current, message, wall);
 }

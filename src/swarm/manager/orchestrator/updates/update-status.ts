@@ -4,6 +4,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   type UpdateConfig,
+  type UpdateFailure,
   UpdateFailureSchema,
   UpdateStatus_UpdateState,
   UpdateStatusSchema,
@@ -30,9 +31,9 @@ export const isUpdatePaused = ({ updateStatus }: Service): boolean =>
 export const isUpdateCompleted = ({ updateStatus }: Service): boolean =>
   updateStatus?.state === COMPLETED || updateStatus?.state === ROLLBACK_COMPLETED;
 
-/** Whether the update waits for a prerequisite. Managers before 0.4.0 stored that only in the message. */
+/** Whether the update waits for a prerequisite. */
 export const isUpdateWaiting = ({ updateStatus }: Service): boolean =>
-  updateStatus?.state === UPDATING && (updateStatus.waiting ?? updateStatus.message.startsWith("update waiting"));
+  updateStatus?.state === UPDATING && updateStatus.waiting === true;
 
 export const updateConfigOf = (service: Service): UpdateConfig | undefined =>
   isRollingBack(service) ? service.spec?.rollback : service.spec?.update;
@@ -82,12 +83,14 @@ export const paused = (service: Service, why: string, wall: number): ServiceEdit
     ? withStatus(ROLLBACK_PAUSED, `rollback paused ${why}`, wall)
     : withStatus(PAUSED, `update paused ${why}`, wall);
 
+export const updateFailureOf = (task: Task): UpdateFailure =>
+  create(UpdateFailureSchema, { taskId: task.id, error: exitReason(task), image: containerOf(task.spec)?.image ?? "" });
+
 /**
  * Adds the task that has caused an update's failure action. A rollback that fails keeps the record of its own cause.
  */
 export function withFailure(action: ServiceEdit, task: Task): ServiceEdit {
-  const image = containerOf(task.spec)?.image ?? "";
-  const failure = create(UpdateFailureSchema, { taskId: task.id, error: exitReason(task), image });
+  const failure = updateFailureOf(task);
   return (service) => {
     const edited = action(service);
     if (isRollingBack(service) || !edited.updateStatus) return edited;

@@ -1,19 +1,19 @@
 /** Rebuilds the record of a rollout that Docker or a leader before 0.6.0 has run. This module is pure. */
 import { create } from "@bufbuild/protobuf";
 import { type Rollout, RolloutSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
-import type { Reader } from "../../../store/memory.ts";
-import { wasRunning } from "../../data/placement/predecessor.ts";
-import { isDesiredRunning, slotOf } from "../../tasks.ts";
-import { isDirty, isOfVersion, lastHolder, tasksBySlot } from "../tasks/task.ts";
-import { isUpdatePaused, isUpdateUnderWay } from "../updates/update-status.ts";
-import { dataWrittenBy, withStarts } from "./started-data.ts";
-import { specVersionKey, taskVersionKey } from "./version.ts";
+import type { Reader } from "../../store/memory.ts";
+import { wasRunning } from "../data/placement/predecessor.ts";
+import { isDesiredRunning, slotOf } from "../tasks.ts";
+import { isDirty, isOfVersion, lastHolder, tasksBySlot } from "../orchestrator/tasks/task.ts";
+import { isUpdatePaused, isUpdateUnderWay } from "../orchestrator/updates/update-status.ts";
+import { dataWrittenBy, withStarts } from "../orchestrator/rollouts/started-data.ts";
+import { specVersionKey, taskVersionKey } from "../orchestrator/rollouts/version.ts";
 
-export function rebuiltRollout(service: Service, view: Reader): Rollout {
+export function rebuiltRollout(service: Service, history: readonly Task[], view: Reader): Rollout {
   const { proofs, rollout: stale } = service;
   const specVersion = service.specVersion?.index ?? 0n;
   const versionKey = specVersionKey(service.spec);
-  const tasks = [...tasksBySlot(view.tasksOfService(service.id)).values()].flatMap((slot) =>
+  const tasks = [...tasksBySlot(history).values()].flatMap((slot) =>
     slot.some(isDesiredRunning) ? slot.filter(isDesiredRunning) : (lastHolder(slot) ?? []),
   );
   const outdated = tasks.filter(
