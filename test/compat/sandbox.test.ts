@@ -1,18 +1,28 @@
-/** The stored sandbox of a stateful task that has ::1. */
+/** The stored sandboxes of tasks. */
 import assert from "node:assert/strict";
 import { copyFileSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { test } from "node:test";
+import { type TestContext, test } from "node:test";
 import { nullLogger } from "../../src/base/log.ts";
 import { NetworkStore } from "../../src/network/store.ts";
 
-test("a stored sandbox keeps its task's generation and its loopback address", (t) => {
+function open(t: TestContext, fixture: string) {
   const dir = mkdtempSync(join(tmpdir(), "sandbox-"));
   t.after(() => rmSync(dir, { recursive: true }));
   const store = new NetworkStore(dir, nullLogger);
-  copyFileSync(new URL("fixtures/sandbox-with-generation.json", import.meta.url), store.sandboxFile("task"));
-  const [sandbox] = store.sandboxes();
+  copyFileSync(new URL(`fixtures/${fixture}.json`, import.meta.url), store.sandboxFile("task"));
+  return store.sandboxes()[0];
+}
+
+test("a stored sandbox keeps its stack's names, and that its task is starting", (t) => {
+  const sandbox = open(t, "sandbox-starting");
+  assert.equal(sandbox?.isStarting, true);
+  assert.deepEqual(sandbox.policy?.stackServices?.at(-1), { name: "q_m", aliases: ["m"] });
+});
+
+test("a stored sandbox keeps its task's generation and its loopback address", (t) => {
+  const sandbox = open(t, "sandbox-with-generation");
   assert.equal(sandbox?.keepsLoopback6, true);
   assert.equal(sandbox.endpoints[0]?.service?.generation?.isFinal, true);
 });
