@@ -106,6 +106,9 @@ test("a starting task stands in only for its service's name, and only while no t
   };
   for (const name of ["app", "tasks.app"]) await becomes(client, name, "app-1 app-2");
   assert.equal(await published(), "");
+  const { stdout: trace } = await project.tryShell("skein trace gate_client.1 app:80");
+  assert.match(trace, /go to starting tasks, because gate_app has no healthy task/);
+  assert.match(trace, /reaches gate_app\.\d on/);
 
   await (await containerOf("gate_app.1")).sh("touch /tmp/ok");
   await eventually("the port is served", async () => (await published()) !== "");

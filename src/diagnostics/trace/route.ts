@@ -130,8 +130,16 @@ export function directRoute(scope: TraceScope, source: TraceSource, plan: Source
     ways,
     front: plan.vip,
     tunnel,
-    notes: plan.notes,
+    notes: [...plan.notes, ...standInNote(scope, plan)],
   };
+}
+
+/** The probes to a Compose project's service arrive even if all its tasks are still starting. */
+function standInNote({ swarm }: TraceScope, plan: SourcePlan): string[] {
+  const service = swarm?.services().find((candidate) => nameOf(candidate) === plan.service);
+  if (!swarm || !service || !isComposeService(service)) return [];
+  if (swarm.tasks().some((task) => task.serviceId === service.id && isRunning(task))) return [];
+  return [`connections go to starting tasks, because ${noTask(swarm, service).sentence}`];
 }
 
 /** The verdict for a source and a target that have no network in common. */

@@ -276,7 +276,7 @@ export class NetworkTables {
 
   #recordOf(endpointId: string): RemoteEndpointRecord | undefined {
     const peer = this.#peers.get(endpointId);
-    const named = this.#endpoints.get(endpointId);
+    const named = this.#endpoints.get(endpointId) ?? this.#starting.get(endpointId);
     const from = peer ?? named;
     if (!from) return undefined;
     const stale = (peer?.staleSince ?? named?.staleSince) !== undefined;

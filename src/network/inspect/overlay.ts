@@ -79,7 +79,7 @@ function standing(
   reachable: boolean,
   suspended: boolean,
 ): RemoteEndpoint["state"] {
-  if (!participant) return "address only";
+  if (!participant || participant.starting) return "address only";
   if (!reachable) return "no address";
   if (suspended) return "suspended";
   return participant.draining ? "draining" : "active";
