@@ -181,7 +181,7 @@ test("a one-off has its service's data and identity, but neither waits as a twin
     storageOf(task).map(({ source }) => source),
     ["shop_db-1"],
   );
-  assert.deepEqual(taskPolicy(task), { service: "shop_db", stack: "shop", labels: {} });
+  assert.deepEqual(taskPolicy(task), { service: "shop_db", stack: "shop", labels: {}, stackServices: [] });
   assert.deepEqual([task.endpoint?.ports ?? [], task.networks, containerOf(task.spec)?.labels], [[], [], {}]);
   assert.deepEqual(
     Object.keys(task.serviceAnnotations?.labels ?? {}).filter((label) => !label.startsWith("skein.")),

@@ -246,7 +246,7 @@ export class Orchestrator {
     this.#wakeAt.delete(id);
     const world: OrchestratorInputs = {
       service,
-      rollout: rolloutOf(service, view),
+      rollout: rolloutOf(service),
       view,
       cluster: view.get("cluster", this.#clusterId),
       pins: () => allPins(view),

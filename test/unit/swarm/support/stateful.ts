@@ -1,9 +1,9 @@
 /** A swarm of three nodes, and services with volumes. */
 import assert from "node:assert/strict";
-import { type TestContext } from "node:test";
+import type { TestContext } from "node:test";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { type Service } from "#proto/docker/swarmkit/objects_pb.js";
-import { type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   Mount_Type,
   type MountSchema,

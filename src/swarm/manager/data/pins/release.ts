@@ -15,9 +15,9 @@ import { isHeldPin } from "../moves/access-site.ts";
 import { initialHeldPins } from "../moves/first-restore.ts";
 import { allMoves, isMove, isUnderWay } from "../moves/record.ts";
 import { requirePinRecords } from "./before-migration.ts";
-import { dataWait, pinInputs, tasksKeptWithData } from "./excluded-data.ts";
+import { dataWait, pinInputs, tasksKeptWithData, mountedPins } from "./excluded-data.ts";
 import { stays, staysByDefault } from "./pinned.ts";
-import { boundBy, pinnedSources, storedPins } from "./pins.ts";
+import { boundBy, pinnedSources, storedPins, placeOfPin } from "./pins.ts";
 import { allPins, writePins } from "./records.ts";
 
 /** Limits the released volumes that the cluster object remembers. Only an operator's commands add to them. */
