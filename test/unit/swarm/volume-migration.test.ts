@@ -10,7 +10,7 @@ import { force, type Options, scale, swarm, UNPINNED, volume } from "./support/s
 
 /** A swarm with one manager of 0.6, under which services without a label have no pin. */
 async function mixedSwarm(t: TestContext) {
-  const world = await swarm(t);
+  const world = await swarm(t, { isMigrated: false });
   const spec = { availability: NodeSpec_Availability.DRAIN };
   const old = create(NodeSchema, { id: "old", spec, description: { hostname: "old" }, managerStatus: { raftId: 2n } });
   await world.store.update((tx) => void tx.create("node", old));

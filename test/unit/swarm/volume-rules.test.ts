@@ -285,7 +285,6 @@ test("the records of a volume end when it is deleted without a service, or with 
 test("a deploy writes as much with 5,000 pins as with 50", async (t) => {
   const written = async (length: number) => {
     const world = await swarm(t);
-    await world.run(100);
     const pins = Array.from({ length }, (_, n) =>
       create(VolumePinSchema, { source: `v${n}`, serviceName: "old", nodeId: "n1" }),
     );

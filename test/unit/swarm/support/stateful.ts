@@ -46,10 +46,11 @@ export interface Options {
   startFirst?: boolean;
 }
 
-export async function swarm(t: TestContext) {
+export async function swarm(t: TestContext, { isMigrated = true } = {}) {
   const world = await createWorld();
   t.after(() => world.close());
   for (const id of ["n1", "n2", "n3"]) await world.addNode(id);
+  if (isMigrated) await world.run(100);
   const bySlot = (one: Service) => world.wanted(one.id).sort((a, b) => Number(a.slot - b.slot));
   return Object.assign(world, {
     async deploy({ name = "db", replicas = 1, mode, mounts = [volume()], labels = {}, ...task }: Options = {}) {

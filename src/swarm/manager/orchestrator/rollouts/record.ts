@@ -28,7 +28,7 @@ export const storedRollout = ({ rollout, proofs, specVersion }: Service): Rollou
 export const passed = (rollout: Rollout): Rollout => ({ ...rollout, passed: true, batch: [], started: [] });
 
 /** The service's record, with what its update's status adds. */
-export function rolloutOf(service: Service, _view?: Reader): Rollout {
+export function rolloutOf(service: Service): Rollout {
   const { rollout } = service;
   if (!rollout || isJob(service))
     return create(RolloutSchema, { specVersion: service.specVersion?.index, passed: true });
