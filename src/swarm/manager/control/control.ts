@@ -44,9 +44,14 @@ import type { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL, withClusterDefaults } from "../bootstrap.ts";
 import { rootAfter } from "../ca/desired-root-ca.ts";
 import type { ExternalCaSource } from "../ca/external-cas.ts";
-import { allPins } from "../data/pins/records.ts";
-import { releaseSlot } from "../data/pins/release.ts";
-import { writerWarnings } from "../data/writers/warnings.ts";
+import {
+  dataApi,
+  dropLeftoverPins,
+  incomingTasks,
+  removeServiceWithData,
+  storeNewService,
+  writeService,
+} from "../data/index.ts";
 import { generatesUnlockKey, unlockKeyOf } from "../keys/autolock.ts";
 import { rotationsDue } from "../keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
@@ -61,12 +66,7 @@ import {
 import { previewNode, previewService } from "../preview.ts";
 import { possibleReplacements } from "../orchestrator/fetching/fetch-rules.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
-import { unpinnedData } from "../data/moves/drain-volumes.ts";
 import { isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
-import { repinSlot } from "../data/copies/repin.ts";
-import { incomingTasks, planVolumeMove } from "../data/moves/plan.ts";
-import { beginReinstate } from "../data/moves/reinstate.ts";
-import { beginMove, cancelVolumeMove } from "../data/moves/transitions.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
 import { dependencyApi } from "./dependencies.ts";
 import { rpcError } from "./errors.ts";
@@ -74,8 +74,6 @@ import { atSpecVersion, atVersion, canonicalMessage, creating } from "./precondi
 import { checkDemotable, checkPromotable } from "./roles.ts";
 import { removeOneOffsOf } from "./one-offs.ts";
 import { serviceStopApi } from "./service-stop.ts";
-import { pinService, unpinService } from "../data/pins/commands.ts";
-import { writeService, dropLeftoverPins, removeServiceWithData, storeNewService } from "../data/pins/changes.ts";
 import { checkNetwork, checkService, resolveNetworks, usersOfNetwork } from "./validate.ts";
 import { keepsRun } from "../jobs/record.ts";
 import { createdJob, runJob, stopJob, updatedJob } from "../jobs/transitions.ts";
@@ -231,21 +229,8 @@ export function createControl(options: ControlOptions): ControlApi {
       await store.update((tx) => stopJob(tx, id));
       return current("service", id);
     },
-    pins: () => allPins(store.view),
-    writerWarnings: (before, service) => writerWarnings(before, service, store.view),
-    pinService: async (id, multipleWriters) => {
-      await store.update((tx) => pinService(tx, id, options.clock.now(), multipleWriters));
-      return current("service", id);
-    },
-    unpinService: (ref) => store.update((tx) => unpinService(tx, ref, options.clock.now())),
-    releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, options.clock.now(), hold)),
-    previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
-    unpinnedData: (node) => unpinnedData(node, store.view),
+    ...dataApi(store, options.clock),
     incomingTasks: (nodeId) => [...incomingTasks(nodeId, store.view), ...possibleReplacements(nodeId, store.view)],
-    createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, options.clock.now())),
-    cancelVolumeMove: (id) => store.update((tx) => cancelVolumeMove(tx, id)),
-    repinSlot: (request) => store.update((tx) => repinSlot(tx, request, options.clock.now())),
-    restoreOldCopy: (move) => store.update((tx) => beginReinstate(tx, move, options.clock.now())),
 
     tasks: () => store.view.all("task"),
     task: (id) => store.view.get("task", id),

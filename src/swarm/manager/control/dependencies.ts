@@ -27,7 +27,7 @@ import { atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { checkFileName } from "./validate.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
 import { specsInUse } from "../jobs/record.ts";
-import { tasksKeptWithData } from "../data/pins/excluded-data.ts";
+import { tasksKeptWithData } from "../data/index.ts";
 import { internalSecret, internalSecrets, putInternalSecret, visibleObject } from "../../store/internal-secrets.ts";
 
 const MAX_SECRET_BYTES = 500 * 1024;

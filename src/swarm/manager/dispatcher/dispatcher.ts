@@ -38,7 +38,7 @@ import { ReportTimes } from "./report-times.ts";
 import { StackServices } from "./stack-services.ts";
 import { awaitingSession, isKnown, StatusWriter } from "./status.ts";
 import { outdatedNodeRefusal } from "../../specs/oldest-version.ts";
-import { nodesWithPinsOf, pinnedResources, nodesWithPins } from "../data/pins/pinned-resources.ts";
+import { nodesWithPins, nodesWithPinsOf, pinnedResources } from "../data/index.ts";
 import { validDescription, validTaskStatus } from "../reports/validate.ts";
 import { nodeWriteBytes, taskWriteBytes, WriteBudget } from "../reports/write-budget.ts";
 

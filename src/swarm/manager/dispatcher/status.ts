@@ -16,7 +16,7 @@ import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { recordTaskStatus } from "../data/pins/changes.ts";
+import { recordTaskStatus } from "../data/index.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { withWireguardTimes } from "../overlay/wireguard.ts";
 

@@ -11,7 +11,7 @@ import {
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { relabelled } from "../../policy/specs.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { writeService } from "../data/pins/changes.ts";
+import { writeService } from "../data/index.ts";
 import { timestampMs } from "../defaults.ts";
 import { isToMove, slotOf } from "../tasks.ts";
 import type { StoreStep } from "./slots/steps.ts";

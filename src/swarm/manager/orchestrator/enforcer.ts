@@ -19,7 +19,7 @@ import { evict } from "./evict.ts";
 import { awaitsPrerequisites } from "./updates/prerequisites.ts";
 import { endTask } from "./slots/stops.ts";
 import { byAge } from "./tasks/task.ts";
-import { dataWait, pinInputs } from "../data/pins/excluded-data.ts";
+import { dataWait, pinInputs } from "../data/index.ts";
 
 const DEBOUNCE_MS = 100;
 

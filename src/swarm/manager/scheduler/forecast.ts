@@ -10,7 +10,7 @@ import { asShutDown } from "../orchestrator/slots/stops.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeInfo, NodeSet } from "./nodes.ts";
-import { PinnedPlacer } from "../data/placement/placer.ts";
+import { PinnedPlacer } from "../data/index.ts";
 import { book, type Placed } from "./place.ts";
 
 /** Subtracted from the task count of a previously chosen node, so that it wins ties. It exceeds any real count. */

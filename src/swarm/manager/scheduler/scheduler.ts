@@ -10,27 +10,21 @@ import { nodeNameOf, stoppedText } from "../../status/names.ts";
 import { isStateful } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
-import { isAccessTask } from "../../volumes/access.ts";
-import { recordVolumesWithOptions } from "../data/pins/changes.ts";
 import {
   assignWithData,
-  concernsAccessJobs,
-  freesPinned,
+  DataScheduling,
+  followsDataTo,
   isPlacedByPins,
-  mayConcernData,
+  moveWarning,
+  type PinnedPlacement,
   volumeHoldOn,
-} from "../data/placement/assignment.ts";
-import { NewStacks } from "../data/placement/new-stacks.ts";
+} from "../data/index.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isDesiredRunning, isInvalid, isOnNode } from "../tasks.ts";
-import { failJob, lostRestore } from "../data/moves/access.ts";
-import { followsDataTo, moveWarning } from "../data/placement/predecessor.ts";
 import { FilterPipeline } from "./filters.ts";
 import { type NodeInfo, NodeSet } from "./nodes.ts";
-import { PinnedPlacer, type PinnedPlacement } from "../data/placement/placer.ts";
 import { book, type Placement } from "./place.ts";
 import { hasFreedPlace, yieldingTasks } from "./precedence.ts";
-import { SEARCH_LIFETIME_MS, VolumeSearches } from "../data/placement/volume-searches.ts";
 import type { NodeCallers } from "../../volumes/volume-search.ts";
 
 /**
@@ -60,18 +54,13 @@ export class Scheduler {
   /** Set when a node or its tasks have changed since all pending tasks were last tried. */
   #retryAll = true;
   #nodes: NodeSet;
-  readonly #searches: VolumeSearches | undefined;
-  readonly #stacks: NewStacks;
-  /** The pending tasks that wait for another writer or for a copy of their volume. Every pass retries them. */
-  readonly #awaitingData = new Set<string>();
+  readonly #data: DataScheduling;
 
   constructor(store: ObjectStore, clock: Clock, log: Logger, callers?: NodeCallers) {
-    const retry = (taskId: string) => {
+    this.#data = new DataScheduling(store, clock, callers, (taskId) => {
       this.#untried.add(taskId);
       this.#loop.mark();
-    };
-    this.#searches = callers && new VolumeSearches(callers, clock, retry);
-    this.#stacks = new NewStacks(clock, retry);
+    });
     this.#store = store;
     this.#clock = clock;
     this.#log = log;
@@ -103,44 +92,32 @@ export class Scheduler {
 
   close(): void {
     this.#stopWatching();
-    this.#stacks.close();
+    this.#data.close();
     this.#loop.close();
   }
 
   #onCommit(changes: StoreChange[]): void {
     for (const change of changes) {
       if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#retryAll = true;
-      if (freesPinned(change)) this.#retryAll = true;
-      if (concernsAccessJobs(change)) this.#retryAccessJobs();
-      if (change.kind === "service" && change.action === "create") this.#stacks.onCreated(change.object);
       if (change.kind === "service" && change.old && serviceHold(change.old) !== serviceHold(change.object))
         this.#retryAll = true;
       if (change.kind !== "task") continue;
       const { id } = change.object;
       if (change.action === "remove" || !isWaiting(change.object)) {
         this.#waiting.delete(id);
-        this.#searches?.forget(id);
+        this.#data.forget(id);
       } else if (!this.#waiting.has(id) || change.old?.desiredState !== change.object.desiredState) {
         this.#waiting.set(id, {});
         this.#untried.add(id);
       }
     }
-    const mayEndDataWait = this.#awaitingData.size > 0 && changes.some(mayConcernData);
-    if (this.#untried.size > 0 || mayEndDataWait || (this.#retryAll && this.#waiting.size > 0)) this.#loop.mark();
-  }
-
-  /** Retries the pending jobs with `skein.volume.access`, whose placement depends on the pins of other services. */
-  #retryAccessJobs(): void {
-    for (const id of this.#waiting.keys()) {
-      const task = this.#store.view.get("task", id);
-      if (task && isAccessTask(task)) this.#untried.add(id);
-    }
+    if (this.#data.observe(changes)) this.#retryAll = true;
+    if (this.#untried.size > 0 || (this.#retryAll && this.#waiting.size > 0)) this.#loop.mark();
   }
 
   /** The tasks to try now. An unschedulable task is retried only after a change that could help it. */
   #due(): Task[] {
-    const ids = [...(this.#retryAll ? this.#waiting.keys() : new Set([...this.#untried, ...this.#awaitingData]))];
-    this.#awaitingData.clear();
+    const ids = [...(this.#retryAll ? this.#waiting.keys() : this.#untried)];
     this.#retryAll = false;
     this.#untried.clear();
     const pending = ids.flatMap((id) => this.#store.view.get("task", id) ?? []).filter(isWaiting);
@@ -167,12 +144,7 @@ export class Scheduler {
       if (!isSameCause || newAmounts++ < MAX_NEW_AMOUNTS) reasons.set(id, reason);
     };
     const holdOf = (task: Task) => serviceHold(this.#store.view.get("service", task.serviceId));
-    const failures = new Map<string, string>();
-    const due = this.#due().filter((task) => {
-      const reason = lostRestore(task, this.#store.view);
-      if (reason) failures.set(task.id, reason);
-      return !reason;
-    });
+    const due = this.#data.beginPass(this.#due());
     const [held, tasks] = split(due, (task) => holdOf(task) !== "");
     for (const task of held) refuse(task, holdOf(task));
     const [preassigned, free] = split(tasks, (task) => task.nodeId !== "" || hasPreference(task, this.#store.view));
@@ -196,28 +168,15 @@ export class Scheduler {
         : task.id,
     );
     const message = "scheduler assigned task to node";
-    const pinned = new PinnedPlacer(this.#store.view, undefined, { searches: this.#searches, stacks: this.#stacks });
-    const withOptions: NonNullable<PinnedPlacement["withOptions"]>[] = [];
-    for (const group of groups.values()) {
-      for (const placed of pinned.placeAll(group, all, now)) {
-        pushAll(
-          placements,
-          placed.placements.map((placement) => ({ ...placement, message, remarks: placed.remarks })),
-        );
-        for (const task of placed.unplaced) refuse(task, placed.explanation, placed.cause);
-        if (placed.withOptions) withOptions.push(placed.withOptions);
-        if (placed.awaitsData) for (const { id } of placed.unplaced) this.#awaitingData.add(id);
-      }
+    for (const placed of this.#data.place([...groups.values()], all, now)) {
+      pushAll(
+        placements,
+        placed.placements.map((placement) => ({ ...placement, message, remarks: placed.remarks })),
+      );
+      for (const task of placed.unplaced) refuse(task, placed.explanation, placed.cause);
     }
-    void this.#searches?.start(() => this.#store.view);
-    if (this.#awaitingData.size > 0) this.#loop.markIn(SEARCH_LIFETIME_MS);
     await this.#write(placements, reasons);
-    await this.#store.batch(withOptions, (tx, { serviceId, volumes }) =>
-      recordVolumesWithOptions(tx, serviceId, volumes, this.#clock.now()),
-    );
-    await this.#store.batch([...failures], (tx, [jobTaskId, reason]) =>
-      failJob(tx, { jobTaskId }, reason, this.#clock.now()),
-    );
+    await this.#data.finishPass();
   }
 
   async #write(placements: Decision[], reasons: Map<string, string>): Promise<void> {

@@ -14,7 +14,7 @@ import { getsNewTask } from "../slots/eligibility.ts";
 import { isOccupied, type OccupiedSlot, type Slot, taskOf } from "../slots/slot.ts";
 import { keepsCrashingWithin } from "../tasks/crashes.ts";
 import { isOfVersion } from "../tasks/task.ts";
-import { dataWait } from "../../data/pins/excluded-data.ts";
+import { dataWait } from "../../data/index.ts";
 import { isOnTrial, trialMs } from "./record.ts";
 
 /** How long a stateless start-first predecessor keeps running beside a successor that is on trial. */

@@ -11,7 +11,7 @@ import type { Reader } from "../../../store/memory.ts";
 import { storageName } from "../../../volumes/storage.ts";
 import { isDesiredRunning } from "../../tasks.ts";
 import { isOfVersion } from "../tasks/task.ts";
-import { tasksKeptWithData } from "../../data/pins/excluded-data.ts";
+import { tasksKeptWithData } from "../../data/index.ts";
 import { awaitsPrerequisites } from "../updates/prerequisites.ts";
 import { withCarriedSettings } from "./carried-settings.ts";
 import { continuesRollout, hasTrials, nextRollout, rolloutOf } from "./record.ts";

@@ -6,7 +6,7 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../volumes/storage.ts";
-import { needsSingleWriter } from "../../data/pins/pinned.ts";
+import { dataWait, needsSingleWriter } from "../../data/index.ts";
 import { hasBegunMove, isDesiredRunning, isDrained, isGlobal, isLost, isOver, isToMove, stateOf } from "../../tasks.ts";
 import { getsNewTask } from "./eligibility.ts";
 import { mayStillRun, neverRestarts } from "../moves/failover.ts";
@@ -14,7 +14,6 @@ import type { OrchestratorInputs } from "../inputs.ts";
 import { isMoveCause, type MoveCause, type OccupiedSlot, type PacedCause, type SlotUpdate } from "./slot.ts";
 import { isDirty, movesStartFirst } from "../tasks/task.ts";
 import { isRollingBack, isUpdatePaused, updateConfigOf } from "../updates/update-status.ts";
-import { dataWait } from "../../data/pins/excluded-data.ts";
 
 export const isOutdated = (task: Task, world: OrchestratorInputs): boolean =>
   isDirty(world.service, task, world.node(task.nodeId));

@@ -7,7 +7,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf } from "../../tasks.ts";
 import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
 import { standingInDrain } from "../moves/drain.ts";
-import { cannotFollowData } from "../../data/pins/excluded-data.ts";
+import { cannotFollowData } from "../../data/index.ts";
 import { isFailingOver, isInReturnWindow, neverRestarts } from "../moves/failover.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { reasonToCancelMove } from "../moves/move-cancellation.ts";

@@ -31,7 +31,7 @@ import {
   type WaitReason,
 } from "./slot.ts";
 import { handoverStop, turnStops } from "./stops.ts";
-import { dataWaitText } from "../../data/pins/excluded-data.ts";
+import { dataWaitText } from "../../data/index.ts";
 import { isKeptForTrial } from "../rollouts/earlier-version.ts";
 import { lastHolder } from "../tasks/task.ts";
 

@@ -17,7 +17,7 @@ import { standingInDrain } from "../moves/drain.ts";
 import { awaitsNode, isInReturnWindow, labelledFailoverDelayMs } from "../moves/failover.ts";
 import { overlapsInTrial } from "../rollouts/batch.ts";
 import { isKeptTooLate } from "../rollouts/earlier-version.ts";
-import { cannotFollowData } from "../../data/pins/excluded-data.ts";
+import { cannotFollowData } from "../../data/index.ts";
 import {
   handoverOf,
   hasReached,

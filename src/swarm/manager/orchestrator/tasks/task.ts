@@ -24,7 +24,7 @@ import { hasFeature } from "../../../specs/features.ts";
 import { hasPolicyLabels, policyRevision } from "../../../policy/specs.ts";
 import { isStateful } from "../../../volumes/storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
-import { needsSingleWriter } from "../../data/pins/pinned.ts";
+import { needsSingleWriter } from "../../data/index.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { isOver, slotOf, stateOf, hasStarted } from "../../tasks.ts";

@@ -24,7 +24,7 @@ import {
   updateConfigOf,
   withFailure,
 } from "./update-status.ts";
-import { dataWaitText } from "../../data/pins/excluded-data.ts";
+import { dataWaitText } from "../../data/index.ts";
 import { rolledBack, skippedVersionWarnings } from "../rollouts/rollback-target.ts";
 import { maxOf } from "../../../../base/collections/list.ts";
 import {
