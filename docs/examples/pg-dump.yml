@@ -51,8 +51,6 @@ services:
     deploy:
       replicas: ${DB_REPLICAS:-1}
       restart_policy: { condition: any }
-      labels:
-        skein.placement.stay: "true"
 
   # Lists this stack's snapshots.
   repository:

@@ -8,7 +8,7 @@ x-member: &member
   replicas: 3
   endpoint_mode: dnsrr
   labels:
-    skein.placement.stay: "true"
+    skein.replica.volumes: separate
   placement:
     constraints: [node.role == worker]
     max_replicas_per_node: 1

@@ -35,8 +35,6 @@ services:
     stop_grace_period: 2m
     deploy:
       replicas: ${DB_REPLICAS:-1} # 0 on new hosts, until the restore has succeeded
-      labels:
-        skein.placement.stay: "true"
 
   backup:
     <<: *restic
