@@ -6,8 +6,22 @@ import { Table } from "./common.tsx";
 
 const REFRESH_MS = 10_000;
 
-const toneOf = ({ state, isOverdue, reason }: DomainStatus): string =>
-  state === "failed" || state === "expired" ? "bad" : state === "valid" && !isOverdue && !reason ? "good" : "warn";
+const toneOf = ({ state, isOverdue, reason, labelProblem }: DomainStatus): string =>
+  state === "failed" || state === "expired" || labelProblem
+    ? "bad"
+    : state === "valid" && !isOverdue && !reason
+      ? "good"
+      : "warn";
+
+function Address({ domain, path }: DomainStatus) {
+  const text = domain + (path ?? "");
+  if (domain.startsWith("*")) return <span class="text">{text}</span>;
+  return (
+    <a class="text" href={`https://${domain}${path ?? "/"}`} target="_blank" rel="noreferrer">
+      {text}
+    </a>
+  );
+}
 
 /** Only services with domains are on the proxy's network, so other pages need not ask. */
 export const hasDomains = ({ networks }: ServiceRow): boolean => networks.some(({ name }) => name === "skein-https");
@@ -25,17 +39,15 @@ export function Domains({ serviceId }: { readonly serviceId?: string }) {
         heads={["Domain", "Service", "Certificate", "Expires"]}
         rows={domains}
         row={(status) => (
-          <tr key={`${status.domain} ${status.serviceId}`}>
+          <tr key={`${status.domain} ${status.path} ${status.serviceId}`}>
             <td>
-              <a class="text" href={`https://${status.domain}/`} target="_blank" rel="noreferrer">
-                {status.domain}
-              </a>
+              <Address {...status} />
+              {status.password && <span class="soft"> with a password</span>}
             </td>
-            <td>
-              {status.service}:{status.port}
-            </td>
+            <td>{status.redirect ? `redirects to ${status.redirect}` : `${status.service}:${status.port}`}</td>
             <td>
               <span class={toneOf(status)}>{status.state.replaceAll("-", " ").replace("dns", "DNS")}</span>
+              {status.labelProblem && <span class="why soft"> {status.labelProblem}</span>}
               {status.reason && <span class="why soft"> {status.reason}</span>}
             </td>
             <td>{status.certificate && new Date(status.certificate.notAfter).toLocaleDateString()}</td>

@@ -35,8 +35,20 @@ export const readHttpsStatus = async (target: EngineAddress) =>
 const timeText = (at: number): string => `${new Date(at).toISOString().slice(0, 16)}Z`;
 
 /** What else the user must know about a domain. */
-export const domainDetails = ({ reason, retryAt, unreachable, isOverdue, service }: DomainStatus): string[] =>
+export const domainDetails = ({
+  redirect,
+  password,
+  labelProblem,
+  reason,
+  retryAt,
+  unreachable,
+  isOverdue,
+  service,
+}: DomainStatus): string[] =>
   [
+    redirect ? `redirects to ${redirect}` : "",
+    password ? `needs a password from secret ${password}` : "",
+    labelProblem ?? "",
     isOverdue ? "its renewal is overdue" : "",
     reason,
     retryAt ? `next order at ${timeText(retryAt)}` : "",
@@ -45,7 +57,7 @@ export const domainDetails = ({ reason, retryAt, unreachable, isOverdue, service
 
 export function httpsText({ enabled, domains, proxies, outdatedProxies }: HttpsStatus): string {
   const rows = domains.map((status) => [
-    status.domain,
+    status.domain + (status.path ?? ""),
     `${status.service}:${status.port}`,
     status.state,
     status.secret === undefined ? (status.certificate?.issuer ?? "") : `secret ${status.secret}`,

@@ -2,14 +2,14 @@
  * Refuses labels that are invalid, misspelt or set on the wrong object, where they would silently leave a database
  * unprotected. Other labels, even those that start with `skein.`, are the user's own.
  */
-import { parseDomainLabel } from "../net/https-labels.ts";
+import { domainLabelProblem } from "../net/https-labels.ts";
 import { publishLabelProblem } from "../net/publish-labels.ts";
+import { whyUnmatchable } from "../policy/identity.ts";
 import { parsePolicy, wordsOf } from "../policy/labels.ts";
 import { nearest } from "../spelling.ts";
 import { parseStoredCron } from "../time/cron.ts";
 import { findLabel, type KnownLabel, knownLabels, type LabelScope, labelGroup } from "./table.ts";
 import { type Labels, parseLabelValue, syntaxOf } from "./values.ts";
-import { whyUnmatchable } from "../policy/identity.ts";
 
 const plainName = ({ name }: KnownLabel): string => name.replace("[PORT.]", "");
 const isNear = (word: string, known: string) => word === known || nearest(word, [known]) !== undefined;
@@ -56,10 +56,7 @@ export function intendedLabel(label: string, scope?: LabelScope): KnownLabel | u
 
 function valueProblem(known: KnownLabel, label: string, text: string, previous = ""): string | undefined {
   if (known.name.startsWith("skein.publish.")) return publishLabelProblem(label, text);
-  if (known.value === "domains") {
-    const parsed = parseDomainLabel(label, text);
-    return typeof parsed === "string" ? parsed : undefined;
-  }
+  if (known.value === "domains") return domainLabelProblem(label, text);
   if (known.value === "callers" || known.value === "destinations") {
     const { from, to } = parsePolicy({ [label]: text }, "");
     const kept = new Set(wordsOf(previous));

@@ -9,8 +9,8 @@ import { valueAt } from "../../console/edit.ts";
 import { writeStderr } from "../output.ts";
 import type { ClientRun, DockerClients } from "./clients.ts";
 import type { DeployFindings } from "./translate/findings.ts";
+import { withSiteSecrets } from "./translate/https.ts";
 import type { ClientFile } from "./translate/inputs.ts";
-import { withCertificateSecrets } from "./translate/https.ts";
 import { type ComposeProject, decodeProject } from "./translate/project.ts";
 
 export interface ComposeFlags {
@@ -79,7 +79,7 @@ export async function loadProject(
   const config = await clients.run([...start, "config", "--format=json"], { input, isLocal: true });
   // These warnings name variables that are not set.
   writeStderr(config.stderr);
-  const model = await withCertificateSecrets(parseConfig(config.stdout), async () => {
+  const model = await withSiteSecrets(parseConfig(config.stdout), async () => {
     const args = [...start, "--all-resources", "config", "--format=json"];
     return parseConfig((await clients.run(args, { input, isLocal: true })).stdout);
   });

@@ -24,7 +24,7 @@ export function domainLine(status: DomainStatus): string {
     duplicate: "not served",
     disabled: "not served, because HTTPS is disabled",
   };
-  return `${status.service}: https://${status.domain} (${[states[status.state], ...domainDetails(status)].join("; ")})`;
+  return `${status.service}: https://${status.domain}${status.path ?? ""} (${[states[status.state], ...domainDetails(status)].join("; ")})`;
 }
 
 export async function printDomains(

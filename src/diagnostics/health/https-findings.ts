@@ -8,7 +8,13 @@ function domainFinding(status: DomainStatus): Finding | undefined {
   const { domain, state, reason, certificate, isOverdue, secret } = status;
   const subject = aboutService(status.serviceId, status.service);
   const observed = (what: string) => ({ what, why: reason, key: `https/${domain}`, domain });
-  if (state === "duplicate") return finding("https-duplicate", subject, observed(`it gets no requests for ${domain}`));
+  if (state === "duplicate") {
+    const claim = domain + (status.path ?? "");
+    return finding("https-duplicate", subject, {
+      ...observed(`it gets no requests for ${claim}`),
+      key: `https/${claim}`,
+    });
+  }
   if (state === "waiting-for-dns") return finding("https-dns", subject, observed(`${domain} has no certificate yet`));
   const code = secret === undefined ? "https-order" : "https-own-certificate";
   if (state === "failed") return finding(code, subject, observed(`${domain} has no certificate`));
@@ -30,10 +36,25 @@ function domainFinding(status: DomainStatus): Finding | undefined {
   return reason === "" ? undefined : finding(code, subject, { ...failing, isMild: true });
 }
 
+function labelFinding({ domain, labelProblem, service, serviceId }: DomainStatus): Finding | undefined {
+  if (labelProblem === undefined) return undefined;
+  const observed = {
+    what: `${domain} is not served as its labels ask`,
+    why: labelProblem,
+    key: `https/${domain}`,
+    domain,
+  };
+  return finding("https-labels", aboutService(serviceId, service), observed);
+}
+
 export function httpsFindings({ domains, isProxyMissing, isProxyDown, outdatedProxies }: HttpsStatus): Finding[] {
   const unserved = shown([...new Set(domains.map(({ domain }) => domain))]);
   const missing = { what: `the HTTPS proxy has been removed, so nothing serves ${unserved}`, key: "https" };
   const down = { what: `no HTTPS proxy runs, so nothing serves ${unserved}`, key: "https" };
+  // The paths of a domain share its certificate and password.
+  const distinct = domains.filter(
+    ({ domain, state }, index) => state === "duplicate" || domains[index - 1]?.domain !== domain,
+  );
   return [
     ...(isProxyDown && domains.length > 0 ? [finding("https-proxy-down", theSwarm, down)] : []),
     ...(isProxyMissing && domains.length > 0 ? [finding("https-proxy-missing", theSwarm, missing)] : []),
@@ -44,6 +65,6 @@ export function httpsFindings({ domains, isProxyMissing, isProxyDown, outdatedPr
         { what: "its HTTPS proxy does not get the current domains and certificates", why: reason, key: "https" },
       ),
     ),
-    ...domains.flatMap((domain) => domainFinding(domain) ?? []),
+    ...distinct.flatMap((domain) => [domainFinding(domain) ?? [], labelFinding(domain) ?? []].flat()),
   ];
 }

@@ -192,6 +192,11 @@ export const trackedKinds = {
     "Create a secret with a valid chain and key for {domain}, and name it in the label `skein.https.certificate`.",
   ),
   "https-duplicate": kind("services", "warn", "Remove {domain} from the labels of one of the two services."),
+  "https-labels": kind(
+    "services",
+    "bad",
+    "Let the services of {domain} name the same usable secret in `skein.https.password`, and in `skein.https.certificate`.",
+  ),
   "https-proxy-down": kind(
     "services",
     "bad",

@@ -2,8 +2,9 @@
 import { hash } from "node:crypto";
 import { nameOf } from "../status/names.ts";
 import { accountThumbprint } from "./certificate.ts";
+import { passwordConfiguration } from "./haproxy-passwords.ts";
 import type { HttpsSettings } from "./records.ts";
-import type { Site } from "./sites.ts";
+import type { Site, SiteRoute } from "./sites.ts";
 import { type SwarmAddresses, trustMap } from "./trust.ts";
 
 /** The container's ports, for which HAProxy needs no capability. */
@@ -70,7 +71,10 @@ const behindProxies = [
   ),
 ].join("\n  ");
 
-function frontend({ accountKey, trustedProxies }: Pick<HttpsSettings, "accountKey" | "trustedProxies">): string {
+function frontend(
+  { accountKey, trustedProxies }: Pick<HttpsSettings, "accountKey" | "trustedProxies">,
+  passwordRules: string,
+): string {
   return `frontend web
   bind :${proxyPorts.http}
   bind :${proxyPorts.https} ssl crt-list certificates.list strict-sni alpn h2,http/1.1
@@ -80,9 +84,14 @@ function frontend({ accountKey, trustedProxies }: Pick<HttpsSettings, "accountKe
   http-request set-log-level silent if { path ${HEALTH_PATH} }
   http-request return status 200 content-type text/plain string ok hdr cache-control no-store if { path ${HEALTH_PATH} }
   http-request return status 200 content-type text/plain lf-string "%[path,field(-1,/)].${accountThumbprint(accountKey)}" if { path_reg '^${CHALLENGE_PATH.replace(".", "[.]")}[A-Za-z0-9_-]+$' }
-  http-request set-var(txn.backend) var(txn.host),map_str(domains.map)
-  http-request return status 404 ${page("404 Not Found", "No site has this domain.")} unless { var(txn.backend) -m found }
+  http-request set-var(txn.site) var(txn.host),map_str(sites.map)
+  http-request set-var(txn.site) var(txn.host),regsub('^[a-z0-9_-]+[.]','*.'),map_str(sites.map) unless { var(txn.site) -m found }
+  http-request return status 404 ${page("404 Not Found", "No site has this domain.")} unless { var(txn.site) -m found }
+  http-request set-var(req.path) path
+  http-request set-var(txn.backend) var(txn.site),concat(,req.path,/),map_beg(routes.map)
+  http-request redirect location %[var(txn.backend)]%[pathq] code 308 if { var(txn.backend) -m beg https:// }
   http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless { var(txn.secure) -m bool }
+${passwordRules}  http-request return status 404 ${page("404 Not Found", "No service has this path.")} unless { var(txn.backend) -m found }
   http-request del-header '^(forwarded|x[-_]real[-_]ip|x[-_]forwarded[-_](for|host|port|prefix|proto|protocol|scheme|server|ssl))$' -m reg
   http-request set-header x-forwarded-for %[src]
   http-request set-header x-real-ip %[src]
@@ -103,17 +112,17 @@ function frontend({ accountKey, trustedProxies }: Pick<HttpsSettings, "accountKe
 `;
 }
 
-const backendName = ({ service, port }: Site): string => `${nameOf(service)}:${port}`;
+const backendName = ({ service, port }: SiteRoute): string => `${nameOf(service)}:${port}`;
 
 /**
  * A pooled connection loses a request when its task exits, so only requests that may be repeated use the pool. HAProxy
  * has one limit for repeating a request and for connecting again. The pool's only retry therefore goes through a local
  * socket to the other backend, which tries several new connections, but sends a request once.
  */
-function backends(site: Site): string {
-  const name = backendName(site);
-  if (!site.address) return `backend ${name}\n\nbackend ${name}:pool\n`;
-  const vip = `server vip ${site.address}:${site.port}`;
+function backends(route: SiteRoute): string {
+  const name = backendName(route);
+  if (!route.address) return `backend ${name}\n\nbackend ${name}:pool\n`;
+  const vip = `server vip ${route.address}:${route.port}`;
   return `listen ${name}
   bind abns@retry-${name} accept-proxy
   ${SET_HOST}
@@ -147,9 +156,16 @@ export function proxyConfiguration(
     return `${file} ${domain}`;
   });
   files["certificates.list"] = lines(certificates);
-  files["domains.map"] = lines(sites.map((site) => `${site.domain} ${backendName(site)}`));
+  files["sites.map"] = lines(sites.map(({ domain }) => `${domain} ${domain}`));
+  // The longest prefix comes first, and the slash ends it at a segment's boundary.
+  const routes = sites.flatMap((site) => site.routes.toReversed());
+  const targetOf = (route: SiteRoute) => (route.redirect ? `https://${route.redirect}` : backendName(route));
+  files["routes.map"] = lines(routes.map((route) => `${route.domain}${route.path}/ ${targetOf(route)}`));
+  const passwords = passwordConfiguration(sites, page);
+  files["passwords.map"] = lines(passwords.map);
   files["trusted.map"] = lines(trustMap(settings.trustedProxies, swarm));
-  const main = [common, frontend(settings), ...new Set(sites.map(backends))].join("\n");
+  const sections = [frontend(settings, passwords.rules), ...new Set(routes.map(backends)), ...passwords.sections];
+  const main = [common, ...sections].join("\n");
   const digest = hash("sha256", JSON.stringify([main, files])).slice(0, 32);
   files["haproxy.cfg"] = `${main}
 frontend served

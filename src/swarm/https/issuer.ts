@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { inParallel, Mutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
+import { isWildcardDomain } from "../../base/net/https-labels.ts";
 import { ReconcileLoop } from "../manager/loop.ts";
 import { stateOf } from "../manager/tasks.ts";
 import { accountThumbprint, parseCertificate } from "./certificate.ts";
@@ -68,7 +69,7 @@ export class CertificateIssuer {
     this.loop.markIn(TEST_INTERVAL_MS);
     const { directory } = settings;
     const sites = sitesOf(control, clock.now());
-    const automatic = sites.filter(({ secret }) => secret === undefined);
+    const automatic = sites.filter(({ secret, domain }) => secret === undefined && !isWildcardDomain(domain));
     const due = new Set(
       automatic.filter(({ record }) => isDue(record, directory, clock.now())).map(({ domain }) => domain),
     );
@@ -92,7 +93,7 @@ export class CertificateIssuer {
     this.loop.mark();
   }
 
-  /** Stores each domain's owner and a copy of its own certificate, and removes what no domain needs any more. */
+  /** Stores each domain's owners and a copy of its own certificate, and removes what no domain needs any more. */
   async #record(): Promise<void> {
     const { control, clock } = this.#leader;
     if (!enabledSettings(control)) return;
@@ -105,12 +106,17 @@ export class CertificateIssuer {
         isObsolete(stored, clock.now()) ? undefined : stored,
       );
     }
-    for (const { domain, service, certificate, record } of sites) {
+    for (const { domain, routes, certificate, record } of sites) {
       const own = certificate?.pem === record.certificate?.pem ? undefined : certificate;
-      if (record.owner === service.id && record.ownCertificate?.pem === own?.pem) continue;
-      await this.#change(domain, ({ ownCertificate: _, ...stored }) => ({
+      const owner = routes[0]?.service.id;
+      const paths = routes.filter(({ path }) => path !== "").map(({ path, service }) => [path, service.id] as const);
+      const pathOwners = Object.fromEntries(paths);
+      const hasOwners = record.owner === owner && isDeepStrictEqual(record.pathOwners ?? {}, pathOwners);
+      if (hasOwners && record.ownCertificate?.pem === own?.pem) continue;
+      await this.#change(domain, ({ ownCertificate: _, pathOwners: __, ...stored }) => ({
         ...stored,
-        owner: service.id,
+        owner,
+        ...(paths.length > 0 && { pathOwners }),
         ...(own && { ownCertificate: { ...own.facts, pem: own.pem } }),
       }));
     }

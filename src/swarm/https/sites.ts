@@ -1,11 +1,23 @@
-/** Derives from the services' labels which service serves each domain, and with which certificate. Pure. */
+/** Derives from the services' labels which services serve each domain, and with which certificate and password. Pure. */
 import type { Secret, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { plainIp } from "../../base/net/address.ts";
-import { CERTIFICATE_LABEL, domainLabels, HTTPS_PROXY } from "../../base/net/https-labels.ts";
+import { namesSameSecret } from "../../base/net/https-conflicts.ts";
+import {
+  CERTIFICATE_LABEL,
+  claimsOf,
+  type DomainClaim,
+  HTTPS_PROXY,
+  isWildcardDomain,
+  PASSWORD_LABEL,
+  type SecretLabel,
+  secretLabels,
+  secretOfClaim,
+} from "../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { nameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { certificateInSecret } from "./certificate.ts";
+import { type PasswordEntry, usersInSecret } from "./htpasswd.ts";
 import { type DomainRecord, domainRecords, type HttpsSettings, httpsSettings } from "./records.ts";
 import type { CertificateFacts } from "./types.ts";
 
@@ -16,20 +28,26 @@ interface Certificate {
   readonly facts: CertificateFacts;
 }
 
-export interface Site {
-  readonly domain: string;
+export interface SiteRoute extends DomainClaim {
   readonly service: Service;
-  readonly port: number;
   /** The service's virtual IP on the proxy's network; "" if it has none yet. */
   readonly address: string;
-  /** The other services that claim the domain, and get no requests. */
-  readonly rivals: readonly { readonly service: Service; readonly port: number }[];
+}
+
+export interface Site {
+  readonly domain: string;
+  /** One for each path, the shortest first. */
+  readonly routes: readonly SiteRoute[];
+  /** The other claims of the domain, which get no requests. */
+  readonly rivals: readonly SiteRoute[];
   readonly record: DomainRecord;
   /** The name in the label `skein.https.certificate`. Without it, the certificate comes from the CA. */
   readonly secret: string | undefined;
   readonly certificate: Certificate | undefined;
   /** Why the certificate that the labels ask for is not served, and which one is served instead. */
   readonly problem: string | undefined;
+  /** `users` is an error message if the secret is not usable. Then no request is admitted. */
+  readonly password: { readonly secret: string; readonly users: readonly PasswordEntry[] | string } | undefined;
 }
 
 /** The settings, if the proxy's service exists. */
@@ -38,21 +56,51 @@ export function enabledSettings(swarm: HttpsSource): HttpsSettings | undefined {
   return settings && swarm.service(settings.serviceId) ? settings : undefined;
 }
 
-type Claim = Omit<Site, "certificate" | "problem">;
+type Claim = Pick<Site, "domain" | "routes" | "rivals" | "record">;
 type Labels = Readonly<Record<string, string>>;
 type SecretLookup = (name: string) => Secret | undefined;
 
+const labelsOf = ({ service }: SiteRoute): Labels => service.spec?.annotations?.labels ?? {};
+
 /** The secret that a service's label names. In a stack, the stack's own secret of that name comes first. */
-export function certificateSecret(labels: Labels, secretNamed: SecretLookup): Secret | undefined {
-  const { [CERTIFICATE_LABEL]: name, [STACK_LABEL]: stack } = labels;
+export function labelledSecret(labels: Labels, label: SecretLabel, secretNamed: SecretLookup): Secret | undefined {
+  const { [label]: name, [STACK_LABEL]: stack } = labels;
   if (name === undefined) return undefined;
   return (stack ? secretNamed(`${stack}_${name}`) : undefined) ?? secretNamed(name);
+}
+
+/** The routes whose services name a secret for the domain. The first one's applies. */
+const routesWith = (label: SecretLabel, { routes }: Pick<Site, "routes">): SiteRoute[] =>
+  routes.filter((route) => secretOfClaim(labelsOf(route), label, route) !== undefined);
+
+function labelsWith(label: SecretLabel, claim: Claim): Labels {
+  const [route] = routesWith(label, claim);
+  return route ? labelsOf(route) : {};
+}
+
+/** A deploy changes the services' labels one by one, and a rollback only one service's, so they can disagree. */
+export const labelDisagreements = (site: Pick<Site, "routes">): string[] =>
+  secretLabels.flatMap((label) => {
+    const [first, ...others] = routesWith(label, site);
+    if (!first) return [];
+    const name = labelsOf(first)[label] ?? "";
+    const other = others.find((route) => !namesSameSecret(labelsOf(first), name, labelsOf(route)[label] ?? ""));
+    if (!other) return [];
+    return `${label} of service ${nameOf(other.service)} is ignored for ${first.domain}, because ${nameOf(first.service)} names the secret ${name}`;
+  });
+
+/** The users in the secret that a service's label names, or why it is not usable. */
+export function passwordUsers(labels: Labels, secretNamed: SecretLookup): readonly PasswordEntry[] | string {
+  const data = labelledSecret(labels, PASSWORD_LABEL, secretNamed)?.spec?.data;
+  if (!data) return `secret ${labels[PASSWORD_LABEL]} does not exist`;
+  const users = usersInSecret(data);
+  return typeof users === "string" ? `secret ${labels[PASSWORD_LABEL]} is not a usable password file: ${users}` : users;
 }
 
 /** The certificate that a service's label names, or why it cannot serve the domain. */
 export function ownCertificate(labels: Labels, domain: string, secretNamed: SecretLookup) {
   const name = labels[CERTIFICATE_LABEL];
-  const data = certificateSecret(labels, secretNamed)?.spec?.data;
+  const data = labelledSecret(labels, CERTIFICATE_LABEL, secretNamed)?.spec?.data;
   if (!data) return `secret ${name} does not exist`;
   const parsed = certificateInSecret(data);
   if (typeof parsed === "string") return `secret ${name} is not a usable certificate: ${parsed}`;
@@ -82,20 +130,21 @@ const earlierVersions = (swarm: HttpsSource, current: Secret, domain: string) =>
  */
 function servedCertificate(
   swarm: HttpsSource,
-  { service, domain, record }: Claim,
+  { domain, record }: Claim,
+  labels: Labels,
   now: number,
 ): Pick<Site, "certificate" | "problem"> {
-  const labels = service.spec?.annotations?.labels ?? {};
   const isValid = ({ facts }: Certificate) => facts.notBefore <= now && now <= facts.notAfter;
   const secretNamed = (name: string) => swarm.named("secret", name);
   const issued = fromRecord(record.certificate);
-  const desired = CERTIFICATE_LABEL in labels ? ownCertificate(labels, domain, secretNamed) : issued;
+  const automatic = isWildcardDomain(domain) ? `a wildcard needs the label ${CERTIFICATE_LABEL}` : issued;
+  const desired = CERTIFICATE_LABEL in labels ? ownCertificate(labels, domain, secretNamed) : automatic;
   const found =
     typeof desired === "string"
       ? { certificate: undefined, problem: desired }
       : { certificate: desired, problem: undefined };
   if (found.certificate && isValid(found.certificate)) return found;
-  const secret = certificateSecret(labels, secretNamed);
+  const secret = labelledSecret(labels, CERTIFICATE_LABEL, secretNamed);
   const fallback = [
     ...(secret ? earlierVersions(swarm, secret, domain) : []),
     { name: "the previous certificate", certificate: fromRecord(record.ownCertificate) },
@@ -110,36 +159,56 @@ function servedCertificate(
 
 const createdAt = ({ meta }: Service): number => Number(meta?.createdAt?.seconds ?? 0n);
 
-/** Returns the winning claim of each domain, sorted by name. */
+/** Gives the domain to the stack that has had it, and each path to the service that has had it. Otherwise the oldest wins. */
+function winningRoutes(claims: readonly SiteRoute[], { owner, pathOwners = {} }: DomainRecord): SiteRoute[] {
+  const claimBy = (among: readonly SiteRoute[], ...ids: (string | undefined)[]) =>
+    ids.flatMap((id) => among.filter(({ service }) => service.id === id))[0] ?? among[0];
+  const stackOf = (route: SiteRoute | undefined) => (route && labelsOf(route)[STACK_LABEL]) || "";
+  const stack = stackOf(claimBy(claims, owner, ...Object.values(pathOwners)));
+  const ofStack = claims.filter((claim) => stackOf(claim) === stack);
+  return [...Map.groupBy(ofStack, ({ path }) => path)]
+    .flatMap(([path, rivals]) => claimBy(rivals, pathOwners[path], owner) ?? [])
+    .sort((a, b) => a.path.length - b.path.length || (a.path < b.path ? -1 : 1));
+}
+
+/** Returns the claims of each domain, sorted by name. */
 export function domainClaims(swarm: HttpsSource): Claim[] {
   const records = domainRecords(swarm);
   const networkId = swarm.named("network", HTTPS_PROXY)?.id;
   const claims = swarm
     .services()
-    .flatMap((service) =>
-      domainLabels(service.spec?.annotations?.labels).flatMap(({ port, domains }) =>
-        domains.map((domain) => ({ domain, service, port })),
-      ),
-    )
+    .flatMap((service) => {
+      const vip = service.endpoint?.virtualIps.find((ip) => ip.networkId === networkId && !ip.addr.includes(":"));
+      const address = plainIp(vip?.addr ?? "");
+      return claimsOf(service.spec?.annotations?.labels).map((claim) => ({ ...claim, service, address }));
+    })
     .sort((a, b) => createdAt(a.service) - createdAt(b.service) || a.service.id.localeCompare(b.service.id));
-  const sites = [...Map.groupBy(claims, ({ domain }) => domain)].flatMap(([domain, rivals]): Claim[] => {
+  const sites = [...Map.groupBy(claims, ({ domain }) => domain)].map(([domain, all]): Claim => {
     const record = records.get(domain) ?? {};
-    const claim = rivals.find(({ service }) => service.id === record.owner) ?? rivals[0];
-    if (!claim) return [];
-    const labels = claim.service.spec?.annotations?.labels ?? {};
-    const secret = labels[CERTIFICATE_LABEL];
-    const vip = claim.service.endpoint?.virtualIps.find((ip) => ip.networkId === networkId && !ip.addr.includes(":"));
-    const site = {
-      ...claim,
-      address: plainIp(vip?.addr ?? ""),
-      rivals: rivals.filter((rival) => rival !== claim),
-      record,
-      secret,
-    };
-    return [site];
+    const routes = winningRoutes(all, record);
+    return { domain, routes, rivals: all.filter((claim) => !routes.includes(claim)), record };
   });
   return sites.sort((a, b) => (a.domain < b.domain ? -1 : 1));
 }
 
+function passwordOf(swarm: HttpsSource, labels: Labels): Site["password"] {
+  const secret = labels[PASSWORD_LABEL];
+  return secret === undefined
+    ? undefined
+    : { secret, users: passwordUsers(labels, (name) => swarm.named("secret", name)) };
+}
+
 export const sitesOf = (swarm: HttpsSource, now: number): Site[] =>
-  domainClaims(swarm).map((claim) => ({ ...claim, ...servedCertificate(swarm, claim, now) }));
+  domainClaims(swarm).map((claim) => {
+    const labels = labelsWith(CERTIFICATE_LABEL, claim);
+    return {
+      ...claim,
+      secret: labels[CERTIFICATE_LABEL],
+      ...servedCertificate(swarm, claim, labels, now),
+      password: passwordOf(swarm, labelsWith(PASSWORD_LABEL, claim)),
+    };
+  });
+
+/** The service that has the requests that a rival asks for. */
+export const keeperOf = ({ routes }: Pick<Site, "routes">, rival: SiteRoute): Service =>
+  (routes.find(({ path }) => path === rival.path) ?? routes[0] ?? rival).service;

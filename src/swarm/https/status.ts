@@ -13,7 +13,15 @@ import type { NodeCallers } from "../volumes/volume-search.ts";
 import { proxyConfiguration } from "./haproxy.ts";
 import { attemptsAt, isOverdue } from "./orders.ts";
 import { type HttpsSettings, httpsSettings, outdatedProxies } from "./records.ts";
-import { enabledSettings, type HttpsSource, type Site, sitesOf } from "./sites.ts";
+import {
+  enabledSettings,
+  type HttpsSource,
+  keeperOf,
+  labelDisagreements,
+  type Site,
+  type SiteRoute,
+  sitesOf,
+} from "./sites.ts";
 import { swarmAddresses } from "./trust.ts";
 import type { DomainStatus, HttpsOptions, HttpsStatus } from "./types.ts";
 
@@ -50,24 +58,33 @@ export function httpsStatus(swarm: HttpsSource & Pick<ControlApi, "node" | "task
   const stored = httpsSettings(swarm);
   const settings = enabledSettings(swarm);
   const domains = (stored ? sitesOf(swarm, now) : []).flatMap((site): DomainStatus[] => {
-    const { domain, certificate, secret } = site;
-    const claimOf = ({ service, port }: Site["rivals"][number]) => ({
+    const { certificate, password, secret } = site;
+    const claimOf = ({ domain, path, redirect, service, port }: SiteRoute) => ({
       domain,
+      ...(path && { path }),
+      ...(redirect && { redirect }),
       service: nameOf(service),
       serviceId: service.id,
       port,
     });
-    const own = {
-      ...claimOf(site),
+    const closed = typeof password?.users === "string" ? [`all requests are refused, because ${password.users}`] : [];
+    const labelProblem = [...closed, ...labelDisagreements(site)].join("; ");
+    const shared = {
       ...(secret !== undefined && { secret }),
+      ...(password && { password: password.secret }),
+      ...(labelProblem && { labelProblem }),
       ...(settings ? stateOfSite(site, settings, now) : { state: "disabled" as const, reason: "" }),
       ...(certificate && { certificate: certificate.facts }),
       isOverdue: certificate !== undefined && certificate.facts.notAfter >= now && isOverdue(certificate.facts, now),
     };
-    const reason = `service ${own.service} has this domain`;
     return [
-      own,
-      ...site.rivals.map((rival) => ({ ...claimOf(rival), state: "duplicate" as const, reason, isOverdue: false })),
+      ...site.routes.map((route) => ({ ...claimOf(route), ...shared })),
+      ...site.rivals.map((rival) => ({
+        ...claimOf(rival),
+        state: "duplicate" as const,
+        reason: `service ${nameOf(keeperOf(site, rival))} has this domain`,
+        isOverdue: false,
+      })),
     ];
   });
   return {
@@ -115,6 +132,7 @@ export async function probedStatus(control: ControlApi, caller: NodeCallers, now
   );
   const sockets = new Map<string, Promise<Socket[] | null>>();
   const domains = status.domains.map(async (domain): Promise<DomainStatus> => {
+    if (domain.redirect) return domain;
     const [task] = running.get(domain.serviceId) ?? [];
     if (!task) return { ...domain, unreachable: "it has no running task" };
     const attachment = task.networks.find(({ network }) => isProxyNetwork(network?.spec?.annotations?.labels));

@@ -2,8 +2,17 @@
 
 export type DomainState = "valid" | "pending" | "waiting-for-dns" | "failed" | "expired" | "duplicate" | "disabled";
 
+/** A domain with several paths has one for each. */
 export interface DomainStatus {
   readonly domain: string;
+  /** A prefix such as `/api`. It is absent for the whole domain. */
+  readonly path?: string;
+  /** The domain to which the requests are redirected. */
+  readonly redirect?: string;
+  /** The secret that has the domain's users. */
+  readonly password?: string;
+  /** Why the password admits no request, or which label of the domain's services is ignored. */
+  readonly labelProblem?: string;
   readonly service: string;
   readonly serviceId: string;
   readonly port: number;

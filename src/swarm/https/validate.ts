@@ -1,22 +1,40 @@
-/** Refuses writes that the proxy could not serve, or that would take a domain or a certificate from a site. Pure. */
+/** Refuses writes that the proxy could not serve, or that would take a domain, a certificate or a password from a site. Pure. */
 import type { Secret, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { EndpointSpec_ResolutionMode, type NetworkSpec, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { claimProblems, secretConflicts, sharedClaims } from "../../base/net/https-conflicts.ts";
 import {
   CERTIFICATE_LABEL,
   domainsOf,
   HTTPS_PROXY,
+  hasPathOrWildcard,
   isProxyNetwork,
+  PASSWORD_LABEL,
   PROXY_NETWORK_LABEL,
+  type SecretLabel,
+  secretLabels,
+  usesHttpsRoutes,
 } from "../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { isDenyNetwork, POLICY_DEFAULT_LABEL } from "../../base/policy/labels.ts";
-import { isJob } from "../manager/tasks.ts";
+import { shown } from "../../base/text.ts";
+import { isDesiredRunning, isJob } from "../manager/tasks.ts";
 import { networkIdsOf } from "../policy/specs.ts";
-import { nameOf } from "../status/names.ts";
+import { hasFeature, managersLacking } from "../specs/features.ts";
+import { nameOf, nodeNameOf } from "../status/names.ts";
 import { isInternalSecret } from "../store/internal-secrets.ts";
 import type { Reader } from "../store/memory.ts";
 import { certificateInSecret } from "./certificate.ts";
-import { certificateSecret, domainClaims, enabledSettings, type HttpsSource, ownCertificate } from "./sites.ts";
+import { usersInSecret } from "./htpasswd.ts";
+import {
+  domainClaims,
+  enabledSettings,
+  type HttpsSource,
+  keeperOf,
+  labelDisagreements,
+  labelledSecret,
+  ownCertificate,
+  passwordUsers,
+} from "./sites.ts";
 
 const labelsOf = (spec: ServiceSpec | undefined) => spec?.annotations?.labels ?? {};
 
@@ -35,6 +53,40 @@ const hasOwnNetwork = (spec: ServiceSpec, view: Reader): boolean =>
     return name !== "bridge" && !isProxyNetwork(labels);
   });
 
+/** A label applies at once, so the nodes that run the service must understand it too. */
+function* versionProblems(spec: ServiceSpec, view: Reader, stored: Service | undefined): Generator<string> {
+  if (!usesHttpsRoutes(labelsOf(spec))) return;
+  const tasks = stored && hasPathOrWildcard(labelsOf(spec)) ? view.tasksOfService(stored.id) : [];
+  const hosts = tasks.filter(isDesiredRunning).flatMap(({ nodeId }) => view.get("node", nodeId) ?? []);
+  const old = [
+    ...managersLacking(view.all("node"), "https-routes"),
+    ...hosts.filter((node) => !hasFeature(node, "https-routes")),
+  ];
+  if (old.length > 0)
+    yield `paths, wildcards, redirects and passwords of domains need this version of Skein; upgrade ${shown([...new Set(old.map(nodeNameOf))])}`;
+}
+
+/** A deploy updates its services in any order, so some conflicts within a stack must be accepted for a moment. */
+function* conflictsWith(other: Service, spec: ServiceSpec, stored: Service | undefined): Generator<string> {
+  const labels = labelsOf(spec);
+  const theirs = labelsOf(other.spec);
+  const stack = labels[STACK_LABEL] ?? "";
+  const isSameStack = stack === (theirs[STACK_LABEL] ?? "");
+  for (const [{ domain, path }, rival] of sharedClaims(labels, theirs)) {
+    const inUse = `is already in use by service ${nameOf(other)}`;
+    if (path !== rival.path && !isSameStack)
+      yield `domain ${domain} ${inUse}, and all of its paths belong to one stack`;
+    // Within a stack, a domain that moves has two claims.
+    if (path === rival.path && !(isSameStack && stack)) yield `domain ${domain}${path} ${inUse}`;
+  }
+  const before = labelsOf(stored?.spec);
+  for (const label of secretLabels) {
+    // Of two services that both name the domain's secret, one is the first to name its successor.
+    for (const { domain, problem } of secretConflicts(label, labels, theirs, nameOf(other)))
+      if (!(label in before && domainsOf(before).includes(domain))) yield problem;
+  }
+}
+
 function* problemsOf(spec: ServiceSpec, view: Reader, stored: Service | undefined): Generator<string> {
   const labels = labelsOf(spec);
   const domains = domainsOf(labels);
@@ -42,6 +94,12 @@ function* problemsOf(spec: ServiceSpec, view: Reader, stored: Service | undefine
     yield `network ${HTTPS_PROXY} only brings the proxy's requests in, so the service also needs an overlay network of its ` +
       "own: create one with 'docker network create --driver overlay NAME' and add it, or in a stack file also list 'default'";
   }
+  yield* versionProblems(spec, view, stored);
+  const others = domains.length === 0 ? [] : view.all("service").filter(({ id }) => id !== stored?.id);
+  yield* claimProblems(
+    labels,
+    others.map((other) => labelsOf(other.spec)),
+  );
   if (domains.length === 0) {
     // A service that loses its last domain may stay on the network, where it can reach nothing.
     const joins = isAttached(spec, view) && ![stored?.spec, stored?.previousSpec].some((old) => isAttached(old, view));
@@ -60,20 +118,13 @@ function* problemsOf(spec: ServiceSpec, view: Reader, stored: Service | undefine
     yield `a service with a domain must join the network ${HTTPS_PROXY}: add --network ${HTTPS_PROXY} (--network-add in an ` +
       `update), or in a stack file list ${HTTPS_PROXY} under the service's networks and declare it with 'external: true'`;
   }
-  const claimed = new Set<string>();
   for (const domain of domains) {
-    if (claimed.has(domain)) yield `domain ${domain} is given to two ports`;
-    claimed.add(domain);
     const own = CERTIFICATE_LABEL in labels && ownCertificate(labels, domain, secretIn(view));
     if (typeof own === "string") yield `invalid label ${CERTIFICATE_LABEL}: ${own}`;
   }
-  for (const other of view.all("service")) {
-    // A deploy updates its services in any order, so a domain that moves within a stack has two claims for a moment.
-    const isSameStack = Boolean(labels[STACK_LABEL]) && labels[STACK_LABEL] === labelsOf(other.spec)[STACK_LABEL];
-    if (other.id === stored?.id || isSameStack) continue;
-    for (const domain of domainsOf(labelsOf(other.spec)))
-      if (claimed.has(domain)) yield `domain ${domain} is already in use by service ${nameOf(other)}`;
-  }
+  const users = PASSWORD_LABEL in labels && passwordUsers(labels, secretIn(view));
+  if (typeof users === "string") yield `invalid label ${PASSWORD_LABEL}: ${users}`;
+  for (const other of others) yield* conflictsWith(other, spec, stored);
 }
 
 /** Returns the first problem of a spec. One that the stored spec has too must not block, say, a change of scale. */
@@ -90,25 +141,40 @@ export function proxyNetworkProblem({ annotations, attachable }: NetworkSpec): s
   return `label ${PROXY_NETWORK_LABEL} is only for a network named ${HTTPS_PROXY} that has ${POLICY_DEFAULT_LABEL}=deny and is not attachable`;
 }
 
-/** The services whose label names this secret. */
-export const certificateUsers = (secretId: string, view: Reader): Service[] =>
-  view.all("service").filter(({ spec }) => certificateSecret(labelsOf(spec), secretIn(view))?.id === secretId);
+const usersByLabel = (label: SecretLabel, secretId: string, view: Reader): Service[] =>
+  view.all("service").filter(({ spec }) => labelledSecret(labelsOf(spec), label, secretIn(view))?.id === secretId);
 
-/** Why the data must not become the new content of a secret that a site uses as its certificate. */
-export function certificateUpdateProblem(secret: Secret, data: Uint8Array, view: Reader): string | undefined {
-  const [user] = certificateUsers(secret.id, view);
-  const parsed = user && certificateInSecret(data);
-  if (!user || typeof parsed !== "string") return undefined;
-  return `secret ${nameOf(secret)} is the certificate of service ${nameOf(user)}, and its new content is not usable: ${parsed}`;
+/** The services whose labels name this secret. */
+export const siteSecretUsers = (secretId: string, view: Reader): Service[] =>
+  secretLabels.flatMap((label) => usersByLabel(label, secretId, view));
+
+/** Why the data must not become the new content of a secret that a site uses. */
+export function siteSecretProblem(secret: Secret, data: Uint8Array, view: Reader): string | undefined {
+  const uses = [
+    [CERTIFICATE_LABEL, "certificate", certificateInSecret],
+    [PASSWORD_LABEL, "password file", usersInSecret],
+  ] as const;
+  for (const [label, role, parse] of uses) {
+    const [user] = usersByLabel(label, secret.id, view);
+    const parsed = user && parse(data);
+    if (user && typeof parsed === "string")
+      return `secret ${nameOf(secret)} is the ${role} of service ${nameOf(user)}, and its new content is not usable: ${parsed}`;
+  }
+  return undefined;
 }
 
 /** Warnings for the client that has just written a service. */
 export function httpsWarnings(service: Service, swarm: HttpsSource): string[] {
   if (domainsOf(labelsOf(service.spec)).length === 0) return [];
   if (!enabledSettings(swarm)) return [`the domains of ${nameOf(service)} are not served until 'skein https enable'`];
-  return domainClaims(swarm).flatMap(({ domain, service: owner, rivals }) =>
-    rivals.some((rival) => rival.service.id === service.id)
-      ? `domain ${domain} stays with service ${nameOf(owner)} until that service gives it up`
-      : [],
-  );
+  const isOwn = (route: { readonly service: Service }) => route.service.id === service.id;
+  return domainClaims(swarm).flatMap((site) => [
+    ...site.rivals
+      .filter(isOwn)
+      .map(
+        (rival) =>
+          `domain ${site.domain}${rival.path} stays with service ${nameOf(keeperOf(site, rival))} until that service gives it up`,
+      ),
+    ...(site.routes.some(isOwn) ? labelDisagreements(site) : []),
+  ]);
 }

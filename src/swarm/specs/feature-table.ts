@@ -4,8 +4,9 @@
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { labelRequirements } from "../../base/labels/values.ts";
-import { isProxyNetwork } from "../../base/net/https-labels.ts";
+import { hasPathOrWildcard, isProxyNetwork, usesHttpsRoutes } from "../../base/net/https-labels.ts";
 import { needsPolicy } from "../policy/specs.ts";
+import { nameOf } from "../status/names.ts";
 import { containerOf } from "./image-pin.ts";
 import { isOneOff } from "./one-off.ts";
 
@@ -93,6 +94,15 @@ export const featureTable = {
     taskObstacle: ({ networks }) =>
       networks.some(({ network }) => isProxyNetwork(network?.spec?.annotations?.labels))
         ? "HTTPS not supported"
+        : undefined,
+  },
+  "https-routes": {
+    help: "runs services whose domains have paths or wildcards; as a manager, also serves redirects and passwords",
+    taskObstacle: ({ serviceAnnotations }) =>
+      hasPathOrWildcard(serviceAnnotations?.labels) ? "paths and wildcards in domains not supported" : undefined,
+    managerHazard: (service) =>
+      usesHttpsRoutes(service.spec?.annotations?.labels)
+        ? `would serve ${nameOf(service)} without its paths, wildcards, redirects or password`
         : undefined,
   },
 } satisfies Record<string, FeatureDefinition>;

@@ -99,7 +99,7 @@ export async function localProxy(t: TestContext, options: GivenOptions = {}) {
       const stop = () => server.close().closeAllConnections();
       await listen();
       held.defer(stop);
-      return { server, listen, stop };
+      return { server, address, listen, stop };
     },
     async start() {
       await world.run(MINUTE_MS);

@@ -13,7 +13,7 @@ import { servicesToStart } from "../../../src/cli/deploy/stopped.ts";
 import { locateVolumes, unknownSwarm } from "../../../src/cli/deploy/survey.ts";
 import { checkComposeRemains, findConflicts } from "../../../src/cli/deploy/translate/conflicts.ts";
 import { DeployFindings } from "../../../src/cli/deploy/translate/findings.ts";
-import { withCertificateSecrets } from "../../../src/cli/deploy/translate/https.ts";
+import { withSiteSecrets } from "../../../src/cli/deploy/translate/https.ts";
 import { deployedService, type SwarmSurvey } from "../../../src/cli/deploy/translate/inputs.ts";
 import { decodeProject } from "../../../src/cli/deploy/translate/project.ts";
 import { extendServiceSpec, renderStackFile } from "../../../src/cli/deploy/translate/stack-file.ts";
@@ -117,13 +117,38 @@ test("a service with a domain joins the proxy's network, and conflicts are found
   assert.equal(translate({ app }, { swarm: { ...swarm, services: both } }).problems, "");
 });
 
+test("services share a domain by its paths, and each gets the domain's password", () => {
+  const PASSWORD = "skein.https.password";
+  const site = (domains: string, more = {}) => ({
+    networks: { default: null },
+    deploy: { labels: { "skein.https.80.domains": domains, ...more } },
+  });
+  const web = site("a.example.com", { [PASSWORD]: "users" });
+  const sites = { web, app: site("a.example.com/api"), mixed: site("a.example.com/b, b.example.com") };
+  const users = { name: "shop_users", file: "/shop/private" };
+  const { services, secrets, problems } = translate(sites, { top: { secrets: { users } } });
+  assert.deepEqual(
+    [services.app.deploy.labels[PASSWORD], services.mixed.deploy.labels[PASSWORD], secrets, problems],
+    ["users", undefined, { users }, ""],
+  );
+  const changing = translate({ app: web, api: sites.app }, running({ [PASSWORD]: "earlier" }));
+  assert.equal(changing.services.api.deploy.labels[PASSWORD], undefined);
+  const problemsWith = (app: object) => translate({ web, app }).problems;
+  assert.match(problemsWith(site("a.example.com/api", { [PASSWORD]: "others" })), /applies to all paths/);
+  assert.match(
+    problemsWith(site("b.example.com", { "skein.https.redirects": "a.example.com" })),
+    /also the domain of web/,
+  );
+  assert.match(problemsWith(site("*.example.com")), /needs your own certificate/);
+});
+
 test("a secret that only a certificate label names is deployed, and other unused secrets are not", async () => {
   const labels = { "skein.https.80.domains": "a.example.com", "skein.https.certificate": "tls" };
   const services = { app: { networks: { default: null }, deploy: { labels } } };
   const tls = { name: "shop_tls", file: "/shop/private" };
   const secrets = { tls, unused: { name: "shop_unused", file: "/shop/private" } };
   const config = { name: "shop", services };
-  assert.deepEqual(await withCertificateSecrets(config, async () => ({ secrets })), { ...config, secrets: { tls } });
+  assert.deepEqual(await withSiteSecrets(config, async () => ({ secrets })), { ...config, secrets: { tls } });
   const translated = translate(services, { top: { secrets } });
   assert.deepEqual([translated.secrets, translated.problems], [{ tls }, ""]);
 });

@@ -242,7 +242,7 @@ test("a silent node is reported and delays no other, and a burst of changes shar
     await world.run(250);
   }
   await world.run(4_000);
-  assert.equal(world.files("domains.map").filter((map) => map?.includes("d19.")).length, 2);
+  assert.equal(world.files("routes.map").filter((map) => map?.includes("d19.")).length, 2);
   assert.ok(world.outside.reloads <= 2 * 3, `${world.outside.reloads} reloads`);
   await world.run(MINUTE_MS);
   assert.deepEqual(world.status().outdatedProxies, [{ nodeId: "n1", node: "n1", reason: "request timed out" }]);
@@ -280,10 +280,10 @@ test("a domain moves within a stack when its owner gives it up", async (t) => {
     );
   await claim(older, A);
   await world.run(MINUTE_MS);
-  assert.deepEqual([world.files("domains.map")[0], codes(world)], [`${A} shop_new:3000\n`, ["https-duplicate"]]);
+  assert.deepEqual([world.files("routes.map")[0], codes(world)], [`${A}/ shop_new:3000\n`, ["https-duplicate"]]);
   await claim(owner, "b.example.com");
   await world.run(MINUTE_MS);
-  assert.match(world.files("domains.map")[0] ?? "", /^a\.example\.com shop_old:3000\n/);
+  assert.match(world.files("routes.map")[0] ?? "", /^a\.example\.com\/ shop_old:3000\n/);
   assert.deepEqual([world.outside.orders.length, codes(world)], [2, []]);
 });
 
@@ -307,8 +307,8 @@ test("a rollback succeeds although another service has taken a domain, which sta
   await world.run(MINUTE_MS);
   await releaseAndRollBack(world, "shop", A, () => world.site("blog", "b.example.com"));
   assert.deepEqual(
-    [world.files("domains.map")[0], codes(world)],
-    [`${A} shop:3000\nb.example.com blog:3000\n`, ["https-duplicate"]],
+    [world.files("routes.map")[0], codes(world)],
+    [`${A}/ shop:3000\nb.example.com/ blog:3000\n`, ["https-duplicate"]],
   );
 });
 

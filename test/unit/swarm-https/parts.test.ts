@@ -3,26 +3,39 @@ import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";
 import { test } from "node:test";
 import { labelProblem } from "../../../src/base/labels/validate.ts";
-import { domainsOf } from "../../../src/base/net/https-labels.ts";
+import { claimsOf, domainsOf, REDIRECTS_LABEL } from "../../../src/base/net/https-labels.ts";
 import { serviceWorkload } from "../../../src/base/policy/identity.ts";
 import { judge, serviceSubject } from "../../../src/base/policy/verdict.ts";
 import { coversAddress } from "../../../src/network/inspect/host-listeners.ts";
 import { parseCertificate } from "../../../src/swarm/https/certificate.ts";
+import { usersInSecret } from "../../../src/swarm/https/htpasswd.ts";
 import { legoError } from "../../../src/swarm/https/lego.ts";
 import { mergedOptions } from "../../../src/swarm/https/options.ts";
 import { dnsProblemOf } from "../../../src/swarm/https/outside.ts";
 import { listenerProblem } from "../../../src/swarm/https/status.ts";
 import { selfSigned } from "../../support/https/own-certificate.ts";
+import { hashes } from "../../support/https/passwords.ts";
 import { roundCount } from "../../support/long-form.ts";
 import { random } from "../../support/random.ts";
 
 const LABEL = "skein.https.3000.domains";
 
-test("a label has a port and plain domain names", () => {
+test("a label has a port, and domain names with optional paths", () => {
   assert.deepEqual(domainsOf({ [LABEL]: "Shop.example.com., xn--bcher-kva.example,shop.example.com" }), [
     "shop.example.com",
     "xn--bcher-kva.example",
   ]);
+  assert.deepEqual(
+    claimsOf({ [LABEL]: "*.Example.com, A.example.com./Api/, a.example.com/", [REDIRECTS_LABEL]: "b.example" }),
+    [
+      { domain: "*.example.com", path: "", port: 3000 },
+      { domain: "a.example.com", path: "/Api", port: 3000 },
+      { domain: "a.example.com", path: "", port: 3000 },
+      { domain: "b.example", path: "", port: 3000, redirect: "a.example.com" },
+    ],
+  );
+  assert.match(labelProblem("service", { [REDIRECTS_LABEL]: "b.example/a" }) ?? "", /only whole domains/);
+  assert.match(labelProblem("service", { "skein.https.pasword": "a" }) ?? "", /did you mean skein.https.password/);
   const refused = {
     "": /must be domain names/,
     localhost: /must be domain names/,
@@ -30,7 +43,16 @@ test("a label has a port and plain domain names", () => {
     "https://a.example.com": /without a scheme/,
     "a.example.com\n": /must be domain names/,
     "a.example.com b.example.com": /separated by commas/,
-    "*.example.com": /wildcards/,
+    "*.com": /whole first part/,
+    "a*.example.com": /whole first part/,
+    "*.*.example.com": /whole first part/,
+    "a.example.com:443/api": /without a scheme or port/,
+    ...Object.fromEntries(
+      ["/*", "/a?b", "//a", "/a/../b", "/a b", "/a#", "/%[src]", "/ü", "/a".repeat(101)].map((path) => [
+        `a.example.com${path}`,
+        /a path is a prefix/,
+      ]),
+    ),
     "bücher.example": /xn--/,
     "\u212a.example": /xn--/,
   };
@@ -51,7 +73,9 @@ test("no generated label gives a domain that could be more than one word of a co
     "example",
     ".",
     ".com",
-    ".com",
+    "a.com",
+    "a.com/",
+    "*.",
     "-",
     ",",
     " ",
@@ -73,7 +97,8 @@ test("no generated label gives a domain that could be more than one word of a co
     const labels = { [LABEL]: Array.from({ length: 1 + pick(5) }, () => pieces[pick(pieces.length)]).join("") };
     const domains = domainsOf(labels);
     assert.equal(domains.length > 0, labelProblem("service", labels) === undefined);
-    for (const domain of domains) assert.match(domain, /^[a-z0-9]([a-z0-9-]|\.(?!\.))*[a-z0-9]$/);
+    for (const { domain, path } of claimsOf(labels))
+      assert.match(domain + path, /^(\*\.)?[a-z0-9]([a-z0-9-]|\.(?!\.))*[a-z0-9](\/[\w.-]+)*$/);
     accepted += domains.length;
   }
   assert.ok(accepted > 100);
@@ -185,4 +210,30 @@ test("an email address at a domain for examples is refused, unless it is the sto
     assert.equal(mergedOptions(undefined, { email }).email, email);
   const stored = { ...mergedOptions(undefined, { email: "ops@shop.test" }), email: "ops@example.com" };
   assert.deepEqual(mergedOptions(stored, {}), stored);
+});
+
+test("a password file has cheap hashes, however it was saved, and an error never quotes it", () => {
+  const parse = (text: string, encoding?: BufferEncoding) => usersInSecret(Buffer.from(text, encoding));
+  const { bcrypt, sha256, sha512 } = hashes;
+  assert.deepEqual(parse(`\ufeffann:${bcrypt}\r\n\r\n# comment\r\nbob:${sha256}:comment\r\n`), [
+    { user: "ann", hash: bcrypt },
+    { user: "bob", hash: sha256 },
+  ]);
+  const refused = [
+    ["ann:sesame", /line 1 has neither.*htpasswd -nB/],
+    ["\nsesame", /line 2 is not USER:HASH/],
+    ["ann:$apr1$sesame12$0123456789012345678901", /neither/],
+    ["ann:{SHA}sesame", /neither/],
+    [`ann:${bcrypt}'`, /neither/],
+    [`ann:${bcrypt.replace("$05$", () => "$11$")}`, /cost above 10; create/],
+    [`ann:${sha512.replace("20000", "20001")}`, /more than 20000 rounds/],
+    [`ann:${bcrypt}\nann:${sha256}`, /line 2 repeats a user/],
+    ["# sesame", /no user/],
+    [Array.from({ length: 101 }, (_, index) => `u${index}:${bcrypt}`).join("\n"), /more than 100 users/],
+  ] as const;
+  for (const [text, message] of refused) {
+    assert.match(String(parse(text)), message);
+    assert.doesNotMatch(String(parse(text)), /sesame/);
+  }
+  assert.match(String(parse(`\ufeffann:${bcrypt}`, "utf16le")), /in UTF-8/);
 });

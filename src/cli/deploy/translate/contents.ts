@@ -1,7 +1,7 @@
 /** Translates secrets and configs, and turns mounted files of the project into them. */
 import { posix, relative } from "node:path";
 import { derivedName, followsCompose, type ServiceDraft, type StackDraft, type StackFields } from "./draft.ts";
-import { isCertificateSecret } from "./https.ts";
+import { isSiteSecret } from "./https.ts";
 import type { ClientFile } from "./inputs.ts";
 import type { ComposeMount } from "./project.ts";
 
@@ -17,7 +17,7 @@ export function translateContents(stack: StackDraft): void {
     for (const [key, { raw, name, external, file, content, environment }] of Object.entries(project[kind])) {
       // A secret that only builds use must not be stored in the swarm.
       const isMounted = stack.services.some(({ fields }) => fields[kind].some(({ source }) => source === key));
-      if (!isMounted && !(kind === "secrets" && isCertificateSecret(name, stack))) continue;
+      if (!isMounted && !(kind === "secrets" && isSiteSecret(name, stack))) continue;
       if (external) {
         objects[kind][key] = { name, external };
         continue;

@@ -1,26 +1,35 @@
 /** Attaches the services that have domains to the HTTPS proxy's network, and finds their conflicts before any change. */
 import { isObject } from "../../../base/collections/object.ts";
-import { CERTIFICATE_LABEL, domainsOf, HTTPS_PROXY, isProxyNetwork } from "../../../base/net/https-labels.ts";
+import { claimProblems, secretConflicts, sharedClaims } from "../../../base/net/https-conflicts.ts";
+import {
+  claimsOf,
+  domainsOf,
+  HTTPS_PROXY,
+  isProxyNetwork,
+  type SecretLabel,
+  secretLabels,
+  secretOfClaim,
+} from "../../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { valueAt } from "../../../console/edit.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 
 const domainsIn = ({ source }: ServiceDraft): string[] => domainsOf(source.deploy.labels);
 
-/** Whether the value of a certificate label names this secret, with or without the stack's prefix. */
+/** Whether the value of a label names this secret, with or without the stack's prefix. */
 const isNamed = (secretName: unknown, stack: unknown, label: unknown): boolean =>
   typeof label === "string" && (secretName === label || secretName === `${stack}_${label}`);
 
-export const isCertificateSecret = (name: string, { project, services }: StackDraft): boolean =>
-  services.some(({ source }) => isNamed(name, project.name, source.deploy.labels[CERTIFICATE_LABEL]));
+export const isSiteSecret = (name: string, { project, services }: StackDraft): boolean =>
+  services.some(({ source }) => secretLabels.some((label) => isNamed(name, project.name, source.deploy.labels[label])));
 
 /**
- * Compose omits the secrets that no service mounts. This restores those that a certificate label names, from the model
+ * Compose omits the secrets that no service mounts. This restores those that a certificate or password label names, from the model
  * with all resources. A Compose that is too old to print that model leaves them out.
  */
-export async function withCertificateSecrets(config: unknown, loadAll: () => Promise<unknown>): Promise<unknown> {
-  const labels = Object.values(valueAt(config, ["services"]) ?? {}).flatMap(
-    (service) => valueAt(service, ["deploy", "labels", CERTIFICATE_LABEL]) ?? [],
+export async function withSiteSecrets(config: unknown, loadAll: () => Promise<unknown>): Promise<unknown> {
+  const labels = Object.values(valueAt(config, ["services"]) ?? {}).flatMap((service) =>
+    secretLabels.flatMap((label) => valueAt(service, ["deploy", "labels", label]) ?? []),
   );
   if (labels.length === 0 || !isObject(config)) return config;
   const all = Object.entries(valueAt(await loadAll().catch(() => config), ["secrets"]) ?? {});
@@ -30,20 +39,53 @@ export async function withCertificateSecrets(config: unknown, loadAll: () => Pro
   return { ...config, secrets: { ...Object.fromEntries(named), ...(isObject(config.secrets) && config.secrets) } };
 }
 
+/**
+ * Gives a service the label that its siblings set for all of its domains. A path would otherwise have no password while
+ * its service starts before them, or after they have been removed.
+ */
+function inheritSecret(label: SecretLabel, service: ServiceDraft, { services }: StackDraft): void {
+  const own = service.source.deploy.labels;
+  const claims = claimsOf(own).filter((claim) => secretOfClaim({ [label]: "" }, label, claim) !== undefined);
+  const holders = claims.map(({ domain }) =>
+    services.find(({ source: { deploy } }) =>
+      claimsOf(deploy.labels).some((claim) => claim.domain === domain && secretOfClaim(deploy.labels, label, claim)),
+    ),
+  );
+  const [name, ...others] = new Set(holders.map((holder) => holder?.source.deploy.labels[label]));
+  if (name === undefined || others.length > 0) return;
+  // The managers would refuse to add it while a sibling still names its previous secret.
+  const isChanging = holders.some((holder) => (holder?.existing?.Labels[label] ?? name) !== name);
+  if (!isChanging || service.existing?.Labels[label] !== undefined) service.labels[label] = name;
+}
+
+function* conflictsInFile(service: ServiceDraft, { services, project }: StackDraft): Generator<string> {
+  const labels = { ...service.source.deploy.labels, [STACK_LABEL]: project.name };
+  yield* claimProblems(
+    labels,
+    services.map(({ source }) => source.deploy.labels),
+  );
+  for (const { name, source } of services.slice(0, services.indexOf(service))) {
+    for (const [{ domain, path }, rival] of sharedClaims(labels, source.deploy.labels))
+      if (path === rival.path) yield `${domain}${path} is also the domain of ${name}`;
+    for (const label of secretLabels)
+      for (const { problem } of secretConflicts(label, labels, source.deploy.labels, name)) yield problem;
+  }
+}
+
 export function translateDomains(service: ServiceDraft, stack: StackDraft): void {
   const { swarm, project, objects, findings } = stack;
   const { fields, source } = service;
   const fail = (problem: string) => findings.fail(`${service.place}.deploy.labels`, problem);
   const domains = domainsIn(service);
+  for (const problem of new Set(conflictsInFile(service, stack))) fail(problem);
   if (domains.length === 0) return;
+  for (const label of secretLabels) inheritSecret(label, service, stack);
   // Without a swarm, `--print` shows the file for one that has HTTPS.
   if (swarm.swarmId !== "" && !swarm.networks.some(({ Labels }) => isProxyNetwork(Labels)))
     fail("a domain needs HTTPS; first run: skein https enable --email ADDRESS");
   if (service.usesHostNetwork) fail("a service on the host's network cannot have a domain");
   if (source.deploy.raw.endpoint_mode === "dnsrr") fail("a service with a domain needs endpoint_mode: vip");
   for (const domain of domains) {
-    const sibling = stack.services.find((other) => domainsIn(other).includes(domain));
-    if (sibling && sibling !== service) fail(`${domain} is also the domain of ${sibling.name}`);
     const owner = swarm.services.find(
       ({ Spec: { Labels } }) => Labels[STACK_LABEL] !== project.name && domainsOf(Labels).includes(domain),
     );

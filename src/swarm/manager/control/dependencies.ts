@@ -16,19 +16,19 @@ import {
 import { type Annotations, DriverSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { notFound } from "../../../base/errors.ts";
 import { swarmId } from "../../../base/id.ts";
-import { certificateUpdateProblem, certificateUsers } from "../../https/validate.ts";
+import { siteSecretProblem, siteSecretUsers } from "../../https/validate.ts";
+import { internalSecret, internalSecrets, putInternalSecret, visibleObject } from "../../store/internal-secrets.ts";
 import type { ObjectOf } from "../../store/objects.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import type { ControlApi } from "../../types.ts";
+import { tasksKeptWithData } from "../data/pins/excluded-data.ts";
 import { dependenciesOf } from "../dispatcher/assignments.ts";
+import { specsInUse } from "../jobs/record.ts";
 import { outOfSequence, rpcError } from "./errors.ts";
 import { atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { checkFileName } from "./validate.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
-import { specsInUse } from "../jobs/record.ts";
-import { tasksKeptWithData } from "../data/pins/excluded-data.ts";
-import { internalSecret, internalSecrets, putInternalSecret, visibleObject } from "../../store/internal-secrets.ts";
 
 const MAX_SECRET_BYTES = 500 * 1024;
 const MAX_CONFIG_BYTES = 1000 * 1024;
@@ -96,7 +96,7 @@ export function dependencyApi(store: ObjectStore): Half {
       const spec = canonicalMessage(SecretSpecSchema, given);
       await store.update((tx) => {
         const stored = atVersion(tx, "secret", id, version);
-        const problem = !hasContent(stored, spec) && certificateUpdateProblem(stored, spec.data, tx);
+        const problem = !hasContent(stored, spec) && siteSecretProblem(stored, spec.data, tx);
         if (problem) throw rpcError("InvalidArgument", problem);
         update(tx, "secret", stored, spec, () => newSecret(spec));
       });
@@ -197,7 +197,7 @@ function usersOf(kind: "secret" | "config", id: string, tx: Transaction): string
   const uses = tx
     .all("service")
     .filter((service) => specsOf(service).some((task) => dependenciesOf(task)[`${kind}s`].includes(id)));
-  return [...new Set([...uses, ...(kind === "secret" ? certificateUsers(id, tx) : [])])].map(
+  return [...new Set([...uses, ...(kind === "secret" ? siteSecretUsers(id, tx) : [])])].map(
     (service) => service.spec?.annotations?.name ?? service.id,
   );
 }
