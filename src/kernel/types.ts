@@ -490,5 +490,6 @@ export interface TcpSocket {
 
 export interface RuleOutline {
   readonly chain: string;
+  readonly handle: number;
   readonly comment: string;
 }

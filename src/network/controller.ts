@@ -47,10 +47,12 @@ import { publishingOf } from "./datapath/host-ports.ts";
 export { parseResolvConf } from "./dns/files.ts";
 
 export { stopResolvers } from "./dns/process/directory.ts";
-export { type ForwardedPort, firewallDifferences } from "./host-rules/differences.ts";
-export { covers, type InnerEnd } from "./host-rules/matches.ts";
+export { firewallDifferences, type ForwardedPort } from "./host-rules/differences.ts";
+export { portJudge } from "./host-rules/input/judgement.ts";
+export type { InputTable } from "./host-rules/input/types.ts";
 export { parseWithJump } from "./host-rules/mesh-path.ts";
-export { ipv6Uplinks } from "./host-rules/reader.ts";
+export { covers, type InnerEnd } from "./host-rules/matches.ts";
+export { HostRulesReader, ipv6Uplinks } from "./host-rules/reader.ts";
 export { noHostRules } from "./host-rules/types.ts";
 export { storedNetworks } from "./store.ts";
 export { destroyNamespaces, tearDownHost } from "./teardown.ts";
@@ -85,13 +87,14 @@ class Controller implements NetworkController {
   }
 
   async load(): Promise<void> {
+    // A plan without the host's rules would open the ports that they restrict.
+    await this.#parts.datapath.hostRules.read();
     new Restore(this.#core).load();
     this.#parts.cluster.restore();
     this.#parts.wireguard.restore();
     await this.#parts.networks.ensureDefaults();
     await this.#parts.defaultBridge.load();
     ensureUserChain(this.#core, this.#parts.ports);
-    await this.#parts.datapath.hostRules.read();
   }
 
   drivers(): DriverName[] {

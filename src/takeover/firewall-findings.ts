@@ -1,18 +1,25 @@
 /** Finds the rules of the host's firewall whose effect would change after a takeover. */
 import { isLoopback, plainIp } from "../base/net/address.ts";
 import { readFileIfAny } from "../base/storage/file.ts";
+import { systemClock } from "../base/time/clock.ts";
+import { ruleOf } from "../diagnostics/health/evidence.ts";
 import { trackedKinds } from "../diagnostics/health/kinds.ts";
 import { USER_CHAIN } from "../kernel/netfilter/forward-policy.ts";
 import { type PolicyFamily, policyFamilies } from "../kernel/netfilter/iptables.ts";
+import { openNft } from "../kernel/netfilter/nft.ts";
 import { openRtnl } from "../kernel/rtnl.ts";
+import { familyOf } from "../kernel/sockets/inet.ts";
 import {
-  firewallDifferences,
-  type ForwardedPort,
-  parseWithJump,
   covers,
+  type ForwardedPort,
+  firewallDifferences,
+  HostRulesReader,
   type InnerEnd,
+  type InputTable,
   ipv6Uplinks,
   noHostRules,
+  parseWithJump,
+  portJudge,
 } from "../network/controller.ts";
 import { bridgeOf, isDockersRule, savedRules } from "./host/docker-remains.ts";
 import type { InspectedNetwork } from "./inventory.ts";
@@ -32,12 +39,15 @@ export interface FirewallFacts {
   readonly saved: Readonly<Record<PolicyFamily, string>>;
   /** The rules that are loaded at boot, by file. */
   readonly atBoot: Readonly<Record<string, string>>;
+  readonly input: readonly InputTable[];
   readonly bridges: readonly InnerEnd[];
   /** The devices on which IPv6 clients arrive. */
   readonly uplinks: readonly string[];
 }
 
-export function readFirewallFacts(networks: readonly InspectedNetwork[]): FirewallFacts {
+export async function readFirewallFacts(networks: readonly InspectedNetwork[]): Promise<FirewallFacts> {
+  using nft = openNft();
+  const { input = [] } = await new HostRulesReader(nft, systemClock).read();
   using rtnl = openRtnl();
   const bridges = networks
     .filter(({ Driver }) => Driver === "bridge")
@@ -47,6 +57,7 @@ export function readFirewallFacts(networks: readonly InspectedNetwork[]): Firewa
   return {
     saved: { ip: savedRules("iptables"), ip6: savedRules("ip6tables") },
     atBoot: Object.fromEntries(bootFiles.map((path) => [path, readFileIfAny(path) ?? ""])),
+    input,
     bridges,
     uplinks: ipv6Uplinks(rtnl),
   };
@@ -68,6 +79,24 @@ const portsOf = ({ saved, bridges, uplinks }: FirewallFacts): ForwardedPort[] =>
     },
   );
 
+/** Lists every port that the host's input rules will restrict. They do not apply to published ports under Docker. */
+function restrictedPorts(facts: FirewallFacts): TakeoverFinding[] {
+  const judge = portJudge(facts.input);
+  const restricted = portsOf(facts).flatMap(({ protocol, publishedPort: port, address }) =>
+    judge({ family: familyOf(address), protocol, port })
+      .chains.slice(0, 1)
+      .map(({ table, denial }) => ({
+        name: `${port}/${protocol}`,
+        why: `in table ${table.name}, ${ruleOf({ chain: denial.chain, rule: denial.text })}`,
+      })),
+  );
+  return [...Map.groupBy(restricted, ({ why }) => why)].map(([why, ports]) => {
+    const names = [...new Set(ports.map(({ name }) => name))];
+    const problem = `the input rules name published ${names.length > 1 ? "ports" : "port"} ${names.join(", ")}, which Docker leaves open and Skein will restrict: ${why}`;
+    return confirm("firewall", problem, "allow the clients that need access, or delete the rules that name the port");
+  });
+}
+
 export function firewallFindings(facts: FirewallFacts): TakeoverFinding[] {
   const devices = facts.bridges.map(({ device }) => device);
   const filters = policyFamilies.map((family) => {
@@ -82,6 +111,7 @@ export function firewallFindings(facts: FirewallFacts): TakeoverFinding[] {
       return confirm("firewall", what, remedy);
     },
   );
+  findings.push(...restrictedPorts(facts));
   for (const { family, chains } of filters) {
     const rule = chains.get(USER_CHAIN)?.find(({ target }) => target !== "RETURN");
     if (!rule || facts.saved[family].includes(` -j ${USER_CHAIN}\n`)) continue;

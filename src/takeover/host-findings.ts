@@ -57,13 +57,13 @@ export function olderClient(
   return [warn("docker client", problem, "keep the package of Docker's client installed")];
 }
 
-export function takeoverHostFindings(
+export async function takeoverHostFindings(
   docker: DockerInstallation,
   settings: DockerSettings,
   { info, networks }: Inventory,
-): TakeoverFinding[] {
+): Promise<TakeoverFinding[]> {
   const findings = olderClient();
-  findings.push(...firewallFindings(readFirewallFacts(networks)));
+  findings.push(...firewallFindings(await readFirewallFacts(networks)));
   const filtersIpv6 =
     dockerSetting(settings, "ip6tables") || String(Number.parseInt(info.ServerVersion, 10) >= IP6TABLES_SINCE);
   for (const { Name, Driver, EnableIPv6, Internal } of filtersIpv6 === "false" ? networks : []) {

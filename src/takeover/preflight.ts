@@ -173,7 +173,7 @@ export async function checkTakeover(
   ];
   const findings = [
     ...stateFindings(inventory),
-    ...takeoverHostFindings(docker, theirs, inventory),
+    ...(await takeoverHostFindings(docker, theirs, inventory)),
     ...settings.findings,
     ...unit.findings,
     ...takeoverFindings(inventory, settings.config),

@@ -456,6 +456,28 @@ describe("networks", () => {
     await nft("delete table ip filter");
   });
 
+  test("an input rule that names a published port judges it, except for the host and its containers", async () => {
+    const iptables = (rule: string) => lab.in("host", "iptables", "-w", ...rule.split(" "));
+    const url = `http://${own}:8145/`;
+    await iptables("-A INPUT -p tcp --dport 8145 -j REJECT");
+    await ok("run", "-d", "--name", "judged", "-p", "8145:80", "-p", "8146:80", "skein/hello");
+    await awaitResponse("a port that no rule names", "outside", `http://${own}:8146/`);
+    await eventually("the port is closed", async () => (await clientSeen("outside", url)) === "");
+    assert.ok(await clientSeen("host", url));
+    assert.match(await ok("run", "--rm", "alpine", "curl", "-s", "--max-time", "10", url), /client/);
+    await iptables(`-I INPUT -s ${other} -j ACCEPT`);
+    assert.equal(await awaitResponse("after an earlier rule has accepted the client", "outside", url), other);
+    const bans = "set bans { type ipv4_addr; }; chain in { type filter hook input priority 0; ip saddr @bans reject; }";
+    await lab.in("host", "nft", `table ip bans { ${bans}; }`);
+    await lab.in("host", "nft", `add element ip bans bans { ${other} }`);
+    await eventually("another table bans the client", async () => (await clientSeen("outside", url)) === "");
+    await lab.in("host", "nft", "flush set ip bans bans");
+    await awaitResponse("after the ban", "outside", url);
+    await lab.in("host", "nft", "delete table ip bans");
+    await iptables("-F INPUT");
+    await ok("rm", "-f", "judged");
+  });
+
   test("an address that is reused with another MAC is reachable immediately", async () => {
     const [v4, v6] = ["10.88.7.50", "fd88:7::50"];
     await ok("network", "create", "--ipv6", "--subnet", "10.88.7.0/24", "--subnet", "fd88:7::/64", "back");

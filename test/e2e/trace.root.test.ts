@@ -7,6 +7,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Trace } from "../../src/diagnostics/trace/types.ts";
+import * as libc from "../../src/kernel/libc.ts";
 import { openNft } from "../../src/kernel/netfilter/nft.ts";
 import { openNftTrace } from "../../src/kernel/netfilter/nft-trace.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
@@ -15,10 +16,10 @@ import { tcpListenerIn } from "../support/listener.ts";
 import type { NetNs } from "../../src/kernel/types.ts";
 import { serveNoNames } from "../interop/support/nxdomain-server.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
+import { skeinDoctor } from "../support/doctor.ts";
 import { TestLab } from "../support/lab.ts";
 import { assertTrace, filterIn, insertMiddlebox, namespaceOf, runTrace, brokenOffload } from "../support/trace.ts";
 import { eventually } from "../support/wait.ts";
-import * as libc from "../../src/kernel/libc.ts";
 import { sockaddr } from "../../src/kernel/sockets/inet.ts";
 import { openSocket } from "../../src/network/probes/sender.ts";
 import { longOnly } from "../support/long-form.ts";
@@ -455,6 +456,26 @@ test("from outside to a published port", async () => {
     1,
     /^A firewall on beta drops packets from alpha to published port 8080\/tcp/,
   );
+});
+
+test("an input rule that names a published port", async () => {
+  const filter = filterIn(ns.beta, "input", "iifname eth0 tcp dport { 8080, 8081 } drop");
+  await eventually("the rule applies", async () => {
+    assertTrace(
+      await trace("outside", "beta:8080"),
+      1,
+      /^A firewall on beta drops .* \(see table inet broken\), where chain input has the rule `iifname "eth0" tcp dport \{ 8080, 8081 \} drop`/,
+    );
+    return true;
+  });
+  const { stdout } = await skeinDoctor(lab, "alpha");
+  filter[Symbol.dispose]();
+  assert.match(stdout, /Note: beta drops packets from \S+ to published port 8080, 8081: in table inet broken/);
+  assert.doesNotMatch(stdout, /does not forward/);
+  await eventually("the rule is gone", async () => {
+    assertTrace(await trace("outside", "beta:8080"), 0, /^alpha reaches /);
+    return true;
+  });
 });
 
 test("a subnet that collides with a host route", longOnly, async () => {

@@ -110,3 +110,21 @@ test("a port that firewalld allows is reported as open over IPv6", async () => {
   await sh("firewall-cmd --add-service=https");
   await warnsOf("443/tcp");
 });
+
+test("a rich rule of firewalld restricts the published port that it names", async () => {
+  await sh("iptables -F DOCKER-USER");
+  const answers = (port: number) =>
+    fetch(`http://${lab.host("host").address}:${port}/`, { signal: AbortSignal.timeout(2000) }).then(
+      ({ ok }) => ok,
+      () => false,
+    );
+  const allow = (source: string) =>
+    sh(`firewall-cmd --add-rich-rule='rule family=ipv4 source address=${source} port port=5432 protocol=tcp accept'`);
+  await eventually("the port is open while no rule names it", () => answers(5432));
+  await allow("192.0.2.7");
+  await eventually("the port is closed", async () => !(await answers(5432)));
+  await eventually("the allowed service is open", () => answers(443));
+  await allow("10.193.4.0/24");
+  await eventually("the port is open to this client", () => answers(5432));
+  assert.doesNotMatch(await lab.ok("host", "info", "--format", "{{.Warnings}}"), /cannot be evaluated|failed to apply/);
+});

@@ -1,4 +1,5 @@
 /** The checks of what each host does for its containers: forwarding and DNS. Pure. */
+
 import { count, shown } from "../../base/text.ts";
 import { ruleOf, translationText } from "../health/evidence.ts";
 import { finding } from "../health/findings.ts";
@@ -17,8 +18,8 @@ function forwardingFindings({ subject, facts: { forwarding } }: CheckedNode): Fi
     return [finding("forwarding-off", subject, { what, why: "net.ipv4.ip_forward is 0" })];
   }
   const probes = (forwarding?.probes ?? []).filter(({ translation, detour }) => !translation && !detour);
-  const inbound = probes.filter(({ port }) => port > 0);
-  // A firewall that closes only some published ports, or has an explicit rule against the outbound probe, presumably
+  const inbound = probes.filter(({ port, isRestricted }) => port > 0 && !isRestricted);
+  // A firewall that names a port, closes only some ports, or has an explicit rule against the outbound probe, presumably
   // does so on purpose. Such drops are not counted as faults.
   const stopped = [
     ...(inbound.some(({ passed }) => passed)
@@ -68,7 +69,7 @@ function restrictedPorts({ subject: { name }, facts: { forwarding } }: CheckedNo
   const inbound = probes.filter(({ port, translation, detour }) => port > 0 && !translation && !detour);
   const dropped = inbound.some(({ passed }) => passed)
     ? inbound.filter(({ drop, untraced }) => drop || untraced?.length)
-    : [];
+    : inbound.filter(({ isRestricted }) => isRestricted);
   const byRule = Map.groupBy(dropped, ({ drop, untraced = [] }) =>
     drop ? `in table ${drop.table}, ${ruleOf(drop)}` : `the rules of ${shown(untraced)} are a possible cause`,
   );

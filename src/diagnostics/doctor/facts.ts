@@ -116,6 +116,7 @@ export const nodeFacts = z.object({
             .object({ table: z.string(), chain: z.string(), rule: z.string(), from: z.string(), to: z.string() })
             .optional(),
           detour: z.object({ address: z.string(), device: z.string() }).optional(),
+          isRestricted: z.boolean().optional(),
           untraced: z.array(z.string()).optional(),
         }),
       ),

@@ -240,6 +240,11 @@ export const trackedKinds = {
     "Make either rule match the published port instead of a device or a container's address.",
   ),
   "firewall-overruled": kind("forwarding", "warn", "Connect the containers to a common network, or publish the ports."),
+  "firewall-undecided": kind(
+    "forwarding",
+    "warn",
+    "Restrict the port by address or interface, or repeat the rule in DOCKER-USER, where every match works.",
+  ),
   "firewall-mesh-path": kind("forwarding", "info", ""),
   "vxlan-stranger": kind(
     "host",

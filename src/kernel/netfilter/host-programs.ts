@@ -24,8 +24,11 @@ export async function listWith(program: string | undefined, args: readonly strin
 }
 
 /**
- * Lists another program's table without the elements of its named sets. It runs the host's `nft`, because libnftables
- * would read all the elements into this process anyway, and load the host's iptables extensions.
+ * Lists another program's table, with or without the elements of its named sets. It runs the host's `nft`, because
+ * libnftables would read all the elements into this process anyway, and load the host's iptables extensions.
  */
-export const listForeignTable = (table: string): Promise<string | undefined> =>
-  listWith(findFirewallProgram("nft"), ["--stateless", "--terse", `list table ${table}`]);
+export const listForeignTable = (table: string, withElements = false): Promise<string | undefined> =>
+  listWith(findFirewallProgram("nft"), ["--stateless", ...(withElements ? [] : ["--terse"]), `list table ${table}`]);
+
+export const saveIpset = (name: string): Promise<string | undefined> =>
+  listWith(findFirewallProgram("ipset"), ["save", name]);

@@ -34,6 +34,7 @@ export function listTables(socket: NetlinkSocket): { family: string; name: strin
 const GET_RULE = (10 << 8) | 7;
 const RULE_TABLE = 1;
 const RULE_CHAIN = 2;
+const RULE_HANDLE = 3;
 const RULE_USERDATA = 7;
 
 export function listRules(socket: NetlinkSocket, { family, name }: TableName): RuleOutline[] {
@@ -44,6 +45,7 @@ export function listRules(socket: NetlinkSocket, { family, name }: TableName): R
     // The user data holds a type byte (0 for a comment), a length byte and a NUL-terminated text.
     const data = attrs.get(RULE_USERDATA);
     const comment = data?.[0] === 0 ? data.toString("utf8", 2, 1 + (data[1] ?? 0)) : "";
-    return { chain: textAttribute(attrs, RULE_CHAIN) ?? "", comment };
+    const handle = Number(attrs.get(RULE_HANDLE)?.readBigUInt64BE() ?? 0);
+    return { chain: textAttribute(attrs, RULE_CHAIN) ?? "", handle, comment };
   });
 }

@@ -133,8 +133,11 @@ export class Datapath {
     const { world } = this.#core;
     const tables: PlannedTable[] = [];
     const host = hostState(world);
-    if (host) tables.push(portsTable(host));
     const mesh = this.meshHost();
+    // This table is loaded first, so that a new port is never open before its restriction.
+    const input = this.hostRules.inputTable(host, mesh);
+    if (input) tables.push(input);
+    if (host) tables.push(portsTable(host));
     if (mesh) tables.push(meshHostTable(mesh));
     const tunnels = this.#tunnels();
     if (tunnels) tables.push(tunnels);

@@ -17,10 +17,10 @@ export type InputMatch = boolean | "maybe";
 export const allMatch = (results: readonly InputMatch[]): InputMatch =>
   !results.includes(false) && (results.includes("maybe") ? "maybe" : true);
 
-const anyMatch = (results: readonly InputMatch[]): InputMatch =>
+export const anyMatch = (results: readonly InputMatch[]): InputMatch =>
   results.includes(true) || (results.includes("maybe") && "maybe");
 
-const negated = (result: InputMatch, isNegated: boolean): InputMatch =>
+export const negated = (result: InputMatch, isNegated: boolean): InputMatch =>
   result === "maybe" ? result : result !== isNegated;
 
 const GLOBAL_UNICAST = "2000::/3";

@@ -88,13 +88,13 @@ export const hasPort = (list: string, port: number): boolean =>
     return Number(from) <= port && port <= Number(to);
   });
 
-const subnetIn = (text: string): Subnet | undefined =>
+export const parseSubnetOrIp = (text: string): Subnet | undefined =>
   parseCidr(text.includes("/") ? text : `${text}/${parseIp(text)?.family === 6 ? 128 : 32}`)?.subnet;
 
 /** Whether `pattern` includes all of `address` or none of it; "path" if only a part, or if that is unknown. */
 export function covers(pattern: string, address: string): boolean | "path" {
-  const outer = subnetIn(pattern);
-  const inner = subnetIn(address);
+  const outer = parseSubnetOrIp(pattern);
+  const inner = parseSubnetOrIp(address);
   if (!outer || !inner) return "path";
   return containsSubnet(outer, inner) || (overlaps(outer, inner) && "path");
 }

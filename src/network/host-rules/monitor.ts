@@ -1,4 +1,7 @@
-/** Follows the host's own firewall rules, and keeps each port of the routing mesh on the path that they need. */
+/**
+ * Follows the host's own firewall rules. It applies the input rules to published ports, and keeps each port of the
+ * routing mesh on the path that the forward rules need.
+ */
 import { isDeepStrictEqual } from "node:util";
 import { Mutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -6,8 +9,11 @@ import { isLoopback } from "../../base/net/address.ts";
 import { portKey } from "../balancer/nft-fragments.ts";
 import type { HostState, MeshHost } from "../balancer/types.ts";
 import type { Core } from "../core.ts";
+import type { PlannedTable } from "../plan/nft-table.ts";
 import type { FirewallDifference } from "../types.ts";
 import { firewallDifferences, type ForwardedPort } from "./differences.ts";
+import { InputFilter } from "./input/filter.ts";
+import { exemptClients, judgedPorts } from "./input/ports.ts";
 import { covers, type InnerEnd } from "./matches.ts";
 import { type MeshEnds, type PathChooser, pathChooser } from "./mesh-path.ts";
 import { HostRulesReader, ipv6Uplinks } from "./reader.ts";
@@ -43,6 +49,7 @@ export class HostRulesMonitor {
     firewallDifferences(rules, ports, bridges),
   );
   #rules = noHostRules;
+  #input = new InputFilter([]);
   #last = { at: 0, generation: -1, foreignChanges: -1 };
   #failure: string | undefined;
   #isPolling = false;
@@ -62,6 +69,7 @@ export class HostRulesMonitor {
         const rules = await this.#reader.read();
         this.#failure = undefined;
         if (isDeepStrictEqual(rules, this.#rules)) return false;
+        if (!isDeepStrictEqual(rules.input, this.#rules.input)) this.#input = new InputFilter(rules.input ?? []);
         this.#rules = rules;
         return true;
       } catch (error) {
@@ -72,13 +80,13 @@ export class HostRulesMonitor {
   }
 
   /**
-   * Reads the rules if they may have changed, and adapts the routing mesh to them. It is cheap while nothing changes.
+   * Reads the rules if they may have changed, and adapts the published ports to them. It is cheap while nothing changes.
    */
   async poll(): Promise<void> {
     const { namespaces, clock } = this.#core;
     const { generation, foreignChanges } = namespaces.host;
     const isDoubtful = generation !== this.#last.generation || this.#reader.isStale || this.#failure !== undefined;
-    const isDue = isDoubtful && clock.steady() - this.#last.at >= RECHECK_INTERVAL_MS;
+    const isDue = clock.steady() - this.#last.at >= RECHECK_INTERVAL_MS && (isDoubtful || this.#input.needsPolling);
     if (this.#isPolling || (foreignChanges === this.#last.foreignChanges && !isDue)) return;
     this.#isPolling = true;
     try {
@@ -88,6 +96,12 @@ export class HostRulesMonitor {
     } finally {
       this.#isPolling = false;
     }
+  }
+
+  /** The table that applies the input rules, or undefined if they restrict no published port. */
+  inputTable(host: HostState | undefined, mesh: MeshHost | undefined): PlannedTable | undefined {
+    if (!this.#rules.input?.length) return undefined;
+    return this.#input.table(judgedPorts(host, mesh), () => exemptClients(this.#core.world));
   }
 
   #pathOf(mesh: MeshHost): PathChooser {
@@ -108,7 +122,7 @@ export class HostRulesMonitor {
   /** Returns the rules whose effect differs from that under Docker. Pass `mesh` as it is before `withPaths`. */
   differences(host: HostState, mesh: MeshHost | undefined): FirewallDifference[] {
     if (this.#failure !== undefined) {
-      const what = `failed to read the host's firewall rules; the routing mesh may escape new ones: ${this.#failure}`;
+      const what = `failed to read the host's firewall rules; published ports may escape new ones: ${this.#failure}`;
       return [{ code: "check-failed", what }];
     }
     const bridges = host.bridges.flatMap(({ name, subnets }) => subnets.map((address) => ({ device: name, address })));
@@ -117,7 +131,8 @@ export class HostRulesMonitor {
       const device = bridges.find((bridge) => covers(bridge.address, address) === true)?.device ?? "";
       return { protocol, publishedPort: hostPort, port: containerPort, address, device };
     });
-    return this.#differences(this.#rules, [[...ports, ...(mesh ? this.#meshPorts(mesh) : [])], bridges]);
+    const forwarded = [...ports, ...(mesh ? this.#meshPorts(mesh) : [])];
+    return [...this.#differences(this.#rules, [forwarded, bridges]), ...this.#input.problems()];
   }
 
   #meshPorts(mesh: MeshHost): ForwardedPort[] {

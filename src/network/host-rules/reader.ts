@@ -2,12 +2,16 @@
 import { messageOf } from "../../base/errors.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import { usedLegacyFilter } from "../../kernel/netfilter/forward-chains.ts";
-import { listForeignTable } from "../../kernel/netfilter/host-programs.ts";
-import { policyFamilies, saveNftFilter } from "../../kernel/netfilter/iptables.ts";
+import { listForeignTable, saveIpset } from "../../kernel/netfilter/host-programs.ts";
+import { policyFamilies, saveLegacyFilter, saveNftFilter } from "../../kernel/netfilter/iptables.ts";
 import type { Nft, Rtnl, TableName } from "../../kernel/types.ts";
 import { OPERATOR_TABLE } from "../balancer/user-chain.ts";
 import { TABLE_PREFIX, tableId } from "../plan/nft-table.ts";
 import { RULE_MARK } from "../plan/types.ts";
+import { inputIpsets, inputOfIptables } from "./input/from-iptables.ts";
+import { inputOfNft } from "./input/from-nft.ts";
+import type { InputTable } from "./input/types.ts";
+import { parseFilter } from "./iptables-rules.ts";
 import { parseWithJump } from "./mesh-path.ts";
 import { containerBridge } from "./matches.ts";
 import { forwardRulesIn, parseChains } from "./nft-rules.ts";
@@ -23,6 +27,8 @@ const FIREWALLD = "inet firewalld";
  * for this multiple of the time that it took.
  */
 const REUSE_FACTOR = 30;
+/** The length from which a listing with elements counts as large. */
+const LARGE_LISTING = 100_000;
 /**
  * The delay before listing a table again that crashed nft. It will crash again, and each crash is logged and may dump
  * core.
@@ -30,7 +36,21 @@ const REUSE_FACTOR = 30;
 const CRASH_RETRY_MS = 600_000;
 
 interface ChainItem {
-  readonly chain: { family: TableName["family"]; table: string; name: string; hook?: string; policy?: string };
+  readonly chain: {
+    family: TableName["family"];
+    table: string;
+    name: string;
+    type?: string;
+    hook?: string;
+    policy?: string;
+  };
+}
+
+interface ReusedListing {
+  readonly text: Promise<string | undefined>;
+  readonly until: number;
+  /** The table's chains and rules. A listing is reused only while they stay, so that only its sets can be outdated. */
+  readonly outline: string;
 }
 
 function foreignChains(nft: Nft) {
@@ -71,10 +91,15 @@ export function ipv6Uplinks(rtnl: Rtnl): string[] {
   return withPublic.length > 0 ? withPublic : devicesWith(/^f[cd]..:/);
 }
 
+const isLarge = (listing: string): boolean => listing.length > LARGE_LISTING;
+const hasAddressSet = (listing: string): boolean => /^\t\ttype(of)? .*addr/m.test(listing);
+
 export class HostRulesReader {
   readonly #nft: Nft;
   readonly #clock: Clock;
-  readonly #listings = new Map<string, { readonly text: Promise<string | undefined>; readonly until: number }>();
+  readonly #listings = new Map<string, ReusedListing>();
+  /** The input rules of the last result, by table, with the text from which they were parsed. */
+  #input = new Map<string, { readonly source: string; readonly table: InputTable }>();
   /** Whether the last result includes an earlier listing or a failure. */
   isStale = false;
 
@@ -86,17 +111,26 @@ export class HostRulesReader {
   async read(): Promise<HostRules> {
     this.isStale = false;
     const chains = foreignChains(this.#nft);
-    for (const [table, { until }] of this.#listings) {
-      if (until <= this.#clock.steady() || !chains.some(({ id }) => id === table)) this.#listings.delete(table);
+    for (const [name, { until, outline }] of this.#listings) {
+      if (until <= this.#clock.steady() || outline !== this.#outlineOf(name)) this.#listings.delete(name);
     }
     const forwarding = chains.filter(({ hook, id }) => hook === "forward" && id !== FIREWALLD);
     const withRules = forwarding.filter(
       ({ family, table }) => family !== "ip6" && hasForeignRules(this.#nft, { family, name: table }),
     );
     const forwardTables = new Set(withRules.map(({ id }) => id));
-    const inputTables = new Set(
-      chains.filter(({ hook, family }) => hook === "input" && family !== "ip").map(({ id }) => id),
+    const filtering = chains.filter(
+      ({ hook, type, policy, family, table, name }) =>
+        hook === "input" &&
+        type === "filter" &&
+        (policy === "drop" || this.#nft.rules({ family, name: table }).some(({ chain }) => chain === name)),
     );
+    const inputTables = new Set(filtering.map(({ id }) => id));
+    const input = new Map<string, { readonly source: string; readonly table: InputTable }>();
+    const addInput = (name: string, source: string, parse: () => InputTable) => {
+      const known = this.#input.get(name);
+      input.set(name, known?.source === source ? known : { source, table: parse() });
+    };
     const failures = new Map<string, string>();
     const attempt = (table: string, listing: Promise<string | undefined>) =>
       listing.catch((error) => void failures.set(table, messageOf(error)));
@@ -110,17 +144,31 @@ export class HostRulesReader {
       for (const text of [saved, usedLegacyFilter(family)]) if (text) filters.push({ family, ...parseWithJump(text) });
       // iptables does not show a table to which nft has added rules or base chains.
       const hasOtherHook = chains.some(({ id, name, hook }) => id === table && hook && name !== hook.toUpperCase());
-      if (saved?.includes("*filter") && !hasOtherHook) {
+      const isComplete = saved?.includes("*filter") && !hasOtherHook;
+      if (isComplete) {
         forwardTables.delete(table);
         inputTables.delete(table);
       }
+      const variants = { [table]: isComplete && saved, [`${family}tables-legacy filter`]: saveLegacyFilter(family) };
+      for (const [name, text] of Object.entries(variants)) {
+        if (!text) continue;
+        const filter = parseFilter(text);
+        const ipsets = await this.#ipsets(inputIpsets(filter));
+        // Comments have the time, and the lines of chains have counters.
+        const source = [text.replace(/^#.*|\[\d+:\d+\]$/gm, ""), ...ipsets.values()].join();
+        addInput(name, source, () => inputOfIptables(name, family === "ip" ? 4 : 6, filter, ipsets));
+      }
     }
-    if (!filters.some(({ family }) => family === "ip")) inputTables.clear();
+    const hasIpv4Rules = filters.some(({ family }) => family === "ip");
+    if (!hasIpv4Rules) inputTables.delete(OPERATOR_TABLE);
 
     const listings = new Map<string, string>();
     for (const table of new Set([...forwardTables, ...inputTables])) {
-      const listing = await attempt(table, this.#list(table));
+      const listing = await attempt(table, this.#listTable(table, inputTables.has(table)));
       if (!listing) continue;
+      // The operator's chain sees forwarded packets itself.
+      if (inputTables.has(table) && table !== OPERATOR_TABLE)
+        addInput(table, listing, () => inputOfNft(table, listing));
       listings.set(table, listing);
       failures.delete(table);
     }
@@ -130,26 +178,65 @@ export class HostRulesReader {
       .filter(([table]) => existing.has(table) && (forwardTables.has(table) || inputTables.has(table)))
       .map(([table, reason]) => ({ table, reason, filtersMesh: forwardTables.has(table) }));
     this.isStale ||= unreadable.length > 0;
+    // A failed listing must not open the ports that its table restricts.
+    for (const { table } of unreadable) {
+      const known = this.#input.get(table);
+      if (known) input.set(table, known);
+    }
+    this.#input = input;
+    const ipv6Tables = hasIpv4Rules ? [...inputTables].filter((table) => !table.startsWith("ip ")) : [];
     return {
       filters,
       native: [...forwardTables].flatMap((table) => forwardRulesIn(listings.get(table) ?? "")),
-      ipv6Tables: [...inputTables].map((table) => parseChains(listings.get(table) ?? "")),
+      ipv6Tables: ipv6Tables.map((table) => parseChains(listings.get(table) ?? "")),
+      input: [...input.values()].map(({ table }) => table),
       unreadable,
     };
   }
 
-  async #list(table: string): Promise<string | undefined> {
-    const known = this.#listings.get(table);
+  /** A set that cannot be listed is left out, which makes its rules partial. */
+  async #ipsets(names: readonly string[]): Promise<Map<string, string>> {
+    const ipsets = new Map<string, string>();
+    for (const name of new Set(names)) {
+      const saved = await this.#list(`ipset ${name}`, () => saveIpset(name), isLarge).catch(() => {
+        this.isStale = true;
+      });
+      if (saved) ipsets.set(name, saved.replace(/ (timeout|packets|bytes) \d+/g, ""));
+    }
+    return ipsets;
+  }
+
+  #listTable(table: string, isInput: boolean): Promise<string | undefined> {
+    if (!isInput) return this.#list(table, () => listForeignTable(table), hasAddressSet);
+    // firewalld needs only the library, so its host may lack the program.
+    const list = async () => (await listForeignTable(table, true)) ?? (await this.#nft.textAsync(`table ${table}`));
+    return this.#list(table, list, isLarge);
+  }
+
+  #outlineOf(name: string): string {
+    const chains = foreignChains(this.#nft).filter(({ id }) => id === name);
+    const [first] = chains;
+    return JSON.stringify([chains, first && this.#nft.rules({ family: first.family, name: first.table })]);
+  }
+
+  async #list(
+    name: string,
+    list: () => Promise<string | undefined>,
+    isCostly: (listing: string) => boolean,
+  ): Promise<string | undefined> {
+    const known = this.#listings.get(name);
     this.isStale ||= known !== undefined;
     if (known) return known.text;
     const began = this.#clock.steady();
-    const text = listForeignTable(table);
+    const outline = this.#outlineOf(name);
+    const text = list();
     const listing = await text.catch((error) => {
-      if (/SIG(SEGV|ABRT)/.test(messageOf(error))) this.#listings.set(table, { text, until: began + CRASH_RETRY_MS });
+      if (/SIG(SEGV|ABRT)/.test(messageOf(error)))
+        this.#listings.set(name, { text, outline, until: began + CRASH_RETRY_MS });
       throw error;
     });
     const until = began + REUSE_FACTOR * (this.#clock.steady() - began);
-    if (/^\t\ttype(of)? .*addr/m.test(listing ?? "")) this.#listings.set(table, { text, until });
+    if (isCostly(listing ?? "")) this.#listings.set(name, { text, outline, until });
     return listing;
   }
 }

@@ -1,5 +1,6 @@
 /** The rules that other programs have put in the host's firewall. */
 import type { PolicyFamily } from "../../kernel/netfilter/iptables.ts";
+import type { InputTable } from "./input/types.ts";
 import type { FilterTable } from "./iptables-rules.ts";
 import type { ListedChain, ListedNftRule } from "./nft-rules.ts";
 
@@ -18,6 +19,8 @@ export interface HostRules {
   readonly native: readonly ListedNftRule[];
   /** The other nftables tables that filter the host's IPv6 input. They are read only if `filters` has IPv4 rules. */
   readonly ipv6Tables?: readonly (readonly ListedChain[])[];
+  /** The input rules of iptables and nftables. */
+  readonly input?: readonly InputTable[];
   readonly unreadable?: readonly UnreadableTable[];
 }
 

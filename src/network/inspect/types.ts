@@ -100,6 +100,8 @@ export interface ForwardingCheck {
     readonly passed: boolean;
     /** The rule that dropped the probe. `rule` is "" for the chain's policy. */
     readonly drop?: { readonly table: string; readonly chain: string; readonly rule: string } | undefined;
+    /** Whether the input rules stopped it, which they do only for a port that they name. */
+    readonly isRestricted?: boolean;
     /** The tables whose drops cannot be seen. */
     readonly untraced?: string[];
     /** Another program's NAT rule that redirected the probe. */

@@ -89,7 +89,8 @@ export async function checkForwarding(
   return check;
 }
 
-function fateOf(core: Core, { passed, drops, translations }: TracedRules, index: number, owners: readonly PortInfo[]) {
+function fateOf(core: Core, traced: TracedRules, index: number, owners: readonly PortInfo[]) {
+  const { passed, drops, translations, restricted } = traced;
   // Another program's DNAT rule is harmless if it leads to the port's own container.
   const targets = owners.flatMap((owner) =>
     owner.kind === "container" ? `${plainIp(owner.address)}:${owner.target}` : [],
@@ -109,7 +110,11 @@ function fateOf(core: Core, { passed, drops, translations }: TracedRules, index:
   const drop = drops.find((candidate) => candidate.index === index);
   // Ignore a drop by Skein's own rules, which refuse a port whose last task has just stopped.
   if (drop?.table.includes(` ${TABLE_PREFIX}`)) return undefined;
-  return { passed: false, drop: drop && { table: drop.table, chain: drop.chain, rule: drop.rule } };
+  return {
+    passed: false,
+    drop: drop && { table: drop.table, chain: drop.chain, rule: drop.rule },
+    ...(restricted.has(index) && { isRestricted: true }),
+  };
 }
 
 const leadsToContainers = ({ namespaces, networks }: Core, device: string): boolean =>

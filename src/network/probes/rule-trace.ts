@@ -8,6 +8,7 @@ import { openNft } from "../../kernel/netfilter/nft.ts";
 import { type NftTraceEvent, openNftTrace } from "../../kernel/netfilter/nft-trace.ts";
 import { familyOf } from "../../kernel/sockets/inet.ts";
 import type { NetNs } from "../../kernel/types.ts";
+import { INPUT_TABLE_NAME, originalOf } from "../host-rules/input/table.ts";
 import { ADMITTED_PRIORITY, PROBE_PRIORITY } from "../plan/probe-priority.ts";
 import { WIREGUARD_PORT } from "../plan/wireguard.ts";
 import { parseIpPacket, recognizeHeader, SEGMENT_WINDOW, UNTRACED_INDEX } from "./packets.ts";
@@ -39,6 +40,8 @@ export interface RuleTraceOptions {
 export interface TracedRules extends Pick<KernelAccount, "drops" | "translations" | "segments"> {
   /** The indexes of the probes that came to the namespace's rules. */
   readonly seen: ReadonlySet<number>;
+  /** The indexes of the probes to a published port that the host's input rules stopped. */
+  readonly restricted: ReadonlySet<number>;
   /**
    * The probes that passed all rules of a dry run, by index, with their last destination and outgoing device. The
    * device is 0 for a probe to the host itself.
@@ -47,6 +50,8 @@ export interface TracedRules extends Pick<KernelAccount, "drops" | "translations
 }
 
 let tables = 0;
+
+const printable = (text: string): string => text.replace(/[^ -~]|`/g, "?");
 
 function scriptOf(name: string, { token, family = "inet", admitted = [], peers = [], isDryRun }: RuleTraceOptions) {
   const tagged = (offset: number) => `@th,${offset * 8},24 ${token}`;
@@ -107,18 +112,24 @@ export function traceRules(scope: DisposableStack, ns: NetNs, options: RuleTrace
     const key = `${family} ${table} ${handle}`;
     const text = texts.get(key) ?? nft.ruleText({ family, name: table }, chain, handle) ?? `handle ${handle}`;
     texts.set(key, text);
-    return text.replace(/[^ -~]|`/g, "?").slice(0, MAX_RULE_LENGTH);
+    return text;
   }
 
-  const ruleOf = (event: NftTraceEvent) => ({
-    table: `${event.family} ${event.table}`.replace(/[^ -~]|`/g, "?"),
-    chain: event.chain.replace(/[^ -~]|`/g, "?"),
-    rule: event.handle === 0 ? "" : textOf(event),
-  });
+  function ruleOf(event: NftTraceEvent) {
+    const text = event.handle === 0 ? "" : textOf(event);
+    const original = event.table === INPUT_TABLE_NAME ? originalOf(text) : undefined;
+    const { table, chain, rule } = original ?? {
+      table: `${event.family} ${event.table}`,
+      chain: event.chain,
+      rule: text,
+    };
+    return { table: printable(table), chain: printable(chain), rule: printable(rule).slice(0, MAX_RULE_LENGTH) };
+  }
 
   return (): TracedRules => {
     const events = trace.read();
     const seen = new Set<number>();
+    const restricted = new Set<number>();
     const drops = new Map<string, RuleDrop>();
     const passed = new Map<number, { address: string; oif: number }>();
     const segments: KernelAccount["segments"] = [];
@@ -129,6 +140,7 @@ export function traceRules(scope: DisposableStack, ns: NetNs, options: RuleTrace
       const { index = -1, segment = "" } = recognizeHeader(packet, options.token) ?? {};
       if (index >= 0) seen.add(index);
       if (!event.isDrop) continue;
+      if (event.table === INPUT_TABLE_NAME) restricted.add(index);
       if (index >= 0 && event.table === name) {
         if (segment === "") passed.set(index, { address, oif: event.oif });
         else segments.push({ index, segment });
@@ -143,6 +155,6 @@ export function traceRules(scope: DisposableStack, ns: NetNs, options: RuleTrace
       isFirst: ({ table, continues }) => table === name && continues,
       untraced: legacyTables(ns).find((table) => table.endsWith(" nat")),
     });
-    return { seen, passed, segments, translations, drops: [...drops.values()] };
+    return { seen, restricted, passed, segments, translations, drops: [...drops.values()] };
   };
 }

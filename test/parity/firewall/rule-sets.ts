@@ -126,8 +126,8 @@ const afterRules = [
 /** Each builds on the previous one. */
 export const ufwRuleSets: readonly RuleSet[] = [
   {
-    name: "ufw deny, which published ports bypass",
-    commands: ["ufw deny 9000:9003/tcp", "ufw --force enable"],
+    name: "ufw's default denial, and a range too wide to name a port",
+    commands: ["ufw deny 8900:9003/tcp", "ufw --force enable"],
     open: all,
   },
   {

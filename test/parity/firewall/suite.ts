@@ -179,6 +179,20 @@ export function firewallSuite(name: string, subnet: string, variant: "nft" | "le
       assert.deepEqual(await hosts.reached("skein", clients.ipv6, meshPorts), [ports.otherMesh]);
     });
 
+    it("input rules close every kind of port that they name, and a takeover lists those", async (t) => {
+      t.after(() => hosts.both("iptables -w -F INPUT"));
+      const rule = "-p tcp -m tcp --dport 9000:9002 -j DROP";
+      await hosts.both(`iptables -w -A INPUT -s ${clients.trusted} -j ACCEPT`, `iptables -w -A INPUT ${rule}`);
+      const all = Object.values(ports);
+      await eventually("only the unnamed port is open", async () => {
+        assert.deepEqual(await hosts.reached("skein", clients.public, all), [ports.otherMesh]);
+        return true;
+      });
+      assert.deepEqual(await hosts.reached("skein", clients.trusted, all), all);
+      const { stdout } = await takeover(hosts.lab, "docker", "check", { flags: ["--json"] });
+      assert.match(stdout, new RegExp(`name published ports [^:]*9000/tcp[^:]*: .*${rule}`));
+    });
+
     // ufw runs the machine's default iptables.
     if (variant === "legacy") return;
 

@@ -1,6 +1,8 @@
 /** The firewall rules for which a takeover needs consent. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { inputOfIptables } from "../../../src/network/host-rules/input/from-iptables.ts";
+import { parseFilter } from "../../../src/network/host-rules/iptables-rules.ts";
 import { type FirewallFacts, firewallFindings } from "../../../src/takeover/firewall-findings.ts";
 
 const JUMP = "-A FORWARD -j DOCKER-USER\n";
@@ -23,7 +25,7 @@ const bridges = [
   { device: "docker_gwbridge", address: "172.18.0.0/16" },
 ];
 const found = (ip: string, more: Partial<FirewallFacts> = {}) =>
-  firewallFindings({ saved: { ip, ip6: "" }, atBoot: {}, bridges, uplinks: [], ...more })
+  firewallFindings({ saved: { ip, ip6: "" }, atBoot: {}, input: [], bridges, uplinks: [], ...more })
     .map(({ verdict, object, problem }) => `${verdict} ${object}: ${problem}`)
     .join("\n");
 const restricted = saved("-A DOCKER-USER -i eth0 -o docker_gwbridge -j DROP");
@@ -47,4 +49,16 @@ test("rules whose effect changes need consent, and are named with their ports", 
   assert.match(found(restricted, { uplinks: ["eth0"] }), /^confirm firewall: .*docker_gwbridge.* port 53\/udp .*IPv6$/);
   assert.match(found(restricted.replace(JUMP, "")), /^confirm DOCKER-USER: .*docker_gwbridge -j DROP` takes effect/);
   assert.match(found(restricted, { atBoot: { "rules.v4": restricted } }), /^confirm rules.v4: .*--dport 9000/);
+});
+
+test("the ports that the input rules will restrict need consent", () => {
+  const withInput = (...rules: string[]) => {
+    const text = `*filter\n:INPUT DROP\n${rules.map((rule) => `-A INPUT ${rule}\n`).join("")}COMMIT\n`;
+    return found(saved(""), { input: [inputOfIptables("ip filter", 4, parseFilter(text))] });
+  };
+  assert.equal(withInput("-p tcp -m tcp --dport 9000 -j ACCEPT", "-p tcp -m tcp --dport 9001 -j DROP"), "");
+  assert.match(
+    withInput("-s 192.0.2.1/32 -p tcp -m tcp --dport 9000 -j ACCEPT", "-p udp -m udp --dport 53 -j DROP"),
+    /^confirm firewall: .* port 9000\/tcp, .* INPUT has the policy drop\nconfirm firewall: .* port 53\/udp, .*--dport 53 -j DROP`$/,
+  );
 });
