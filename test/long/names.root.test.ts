@@ -162,7 +162,7 @@ const clusters = {
 };
 
 for (const [name, { tasks, file }] of Object.entries(clusters)) {
-  test(`etcd as three ${name} forms a quorum, and again after members have restarted`, async () => {
+  test(`etcd as three ${name} forms a quorum, and again after members have restarted or were updated`, async () => {
     await using project = await LabProject.create(lab, name, {
       "compose.yaml": file,
       "image/Dockerfile": "FROM busybox\nCOPY etcd /bin/",
@@ -200,6 +200,9 @@ for (const [name, { tasks, file }] of Object.entries(clusters)) {
     await act("restart", first, second);
     await recovers();
     await act("kill", ...tasks);
+    await recovers();
+    project.write({ "compose.yaml": JSON.stringify(file).replaceAll("exec etcd", "exec etcd --log-level warn") });
+    assert.match(await project.deploy("--yes"), /is ready/);
     await recovers();
   });
 }
