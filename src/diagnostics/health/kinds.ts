@@ -192,6 +192,11 @@ export const trackedKinds = {
     "Create a secret with a valid chain and key for {domain}, and name it in the label `skein.https.certificate`.",
   ),
   "https-duplicate": kind("services", "warn", "Remove {domain} from the labels of one of the two services."),
+  "https-labels": kind(
+    "services",
+    "bad",
+    "Let the services of {domain} name the same usable secret in `skein.https.password`, and in `skein.https.certificate`.",
+  ),
   "https-proxy-down": kind(
     "services",
     "bad",
@@ -235,6 +240,11 @@ export const trackedKinds = {
     "Make either rule match the published port instead of a device or a container's address.",
   ),
   "firewall-overruled": kind("forwarding", "warn", "Connect the containers to a common network, or publish the ports."),
+  "firewall-undecided": kind(
+    "forwarding",
+    "warn",
+    "Restrict the port by address or interface, or repeat the rule in DOCKER-USER, where every match works.",
+  ),
   "firewall-mesh-path": kind("forwarding", "info", ""),
   "vxlan-stranger": kind(
     "host",

@@ -112,12 +112,12 @@ function isSameFile(service: Service, { service: other, entry }: Rival, requeste
   return stack !== "" && stack === stackOf(other.spec) && !hasSameVariables(modelTask(service), modelTask(other));
 }
 
-export type Admission =
+export type WriterAdmission =
   | { readonly waitsFor: Service }
   | { readonly waitsFor?: undefined; readonly entry: VolumeWriter; readonly writers: VolumeWriter[] };
 
 /** Returns the list with the service on it, or whom it waits for. `requestedAt` is set only during a request. */
-export function admission(service: Service, claim: WriteClaim, view: Reader, requestedAt?: number): Admission {
+export function admission(service: Service, claim: WriteClaim, view: Reader, requestedAt?: number): WriterAdmission {
   const record = pinRecordOf(claim.source, view);
   const own = record.writers.find((writer) => isOwnEntry(writer, service, claim.program));
   if (own) return { entry: own, writers: record.writers };
@@ -141,7 +141,7 @@ function listing(
   service: Service,
   fields: Pick<VolumeWriter, "program" | "cohort" | "sinceMs">,
   view: Reader,
-): Admission {
+): WriterAdmission {
   const serviceName = nameOf(service);
   const isReplaced = ({ serviceName: name, program, cohort }: VolumeWriter) => {
     if (program !== fields.program) return false;
