@@ -259,10 +259,11 @@ async function moveTo(label: string): Promise<void> {
   await dialog.waitFor({ state: "detached" });
 }
 
-test("a drain's preview warns of data that stays behind, and moves it first", async () => {
+test("a drain's preview warns of data that stays behind, and moves it once it is pinned", async () => {
   await lab.ok("manager", "service", "rm", "pets", "shop");
   const options =
-    "--stop-signal KILL --restart-delay 0s --mount src=books,dst=/data --constraint node.hostname==worker-1";
+    "--stop-signal KILL --restart-delay 0s --mount src=books,dst=/data --constraint node.hostname==worker-1 " +
+    "--label skein.placement.stay=false";
   await lab.ok(
     "manager",
     "service",
@@ -282,12 +283,18 @@ test("a drain's preview warns of data that stays behind, and moves it first", as
   await open("/nodes/worker-1");
   await click("Drain …");
   await page.getByText("1 task moves. One starts without its local data.").waitFor();
+  await open("/services/ledger");
+  await click("Pin …");
+  await click(/^Pin$/);
+  await row(/^ledger\.1 books worker-1 by command/).waitFor();
+  await open("/nodes/worker-1");
+  await click("Drain …");
   await click("Move ledger.1 …");
   await moveTo("worker-2");
   await page.getByText(/worker-1 keeps the old copy/).waitFor();
   await page.getByText("No task changes.").waitFor();
   assert.equal((await spec("worker-1")).Availability, "active", "the move's dialog does not apply the drain");
-  const listed = /ledger\.1 +running +books +worker-2 +not pinned +\w{12} on worker-1 \(/;
+  const listed = /ledger\.1 +running +books +worker-2 +by command +\w{12} on worker-1 \(/;
   assert.match(await skein("service", "ls"), listed);
   assert.match(await skein("show", "service", "ledger"), listed);
   assert.match(await skein("service", "ls", "nosuch"), /service nosuch not found/);
@@ -295,8 +302,6 @@ test("a drain's preview warns of data that stays behind, and moves it first", as
 
 test("a pinned database stays down in a drain, as previewed, and Overview offers its move", async () => {
   await open("/services/ledger");
-  await click("Pin …");
-  await click(/^Pin$/);
   await row(/^ledger\.1 books worker-2 by command 1 old copy on worker-1/).waitFor();
   await open("/nodes/worker-2");
   await click("Drain …");

@@ -1,6 +1,6 @@
 /**
  * PostgreSQL under faults and updates, with a client that commits continuously: every acknowledged row survives, and two servers
- * never have one data directory open. One service is pinned by a constraint, one by `skein.placement.stay`; both run on the same
+ * never have one data directory open. One service has only a constraint, and one only its default pin; both run on the same
  * worker and meet each fault together. `--long` adds the long cases.
  */
 import assert from "node:assert/strict";
@@ -18,7 +18,8 @@ import { eventually, HANG_TIMEOUT_MS, hold } from "../support/wait.ts";
 
 const WORKER = "worker-1";
 const ON_WORKER = `node.hostname==${WORKER}`;
-const pinning = { constrained: ["--constraint", ON_WORKER], staying: ["--label", "skein.placement.stay=true"] };
+const UNPINNED = ["--label", "skein.placement.stay=false"];
+const pinning = { constrained: ["--constraint", ON_WORKER, ...UNPINNED], staying: [] };
 type Name = keyof typeof pinning;
 
 // The first run downloads packages, which must not count against a test's time limit.
@@ -216,8 +217,8 @@ async function shellService(name: string, flags: string[], script = "exec sleep 
   return runsOnWorker(name);
 }
 
-test("without a label, an update keeps a task with its volume although another node is idle", async () => {
-  const old = await shellService("plain", ["--mount", "src=plain,dst=/data"]);
+test("without a pin, an update keeps a task with its volume although another node is idle", async () => {
+  const old = await shellService("plain", ["--mount", "src=plain,dst=/data", ...UNPINNED]);
   await lab.ok(WORKER, "exec", old, "sh", "-c", "echo rows >/data/file");
   await manager("service", "update", "-d", "--force", "--constraint-rm", ON_WORKER, "plain");
   assert.equal(await lab.ok(WORKER, "exec", await runsOnWorker("plain", old), "cat", "/data/file"), "rows");
@@ -226,7 +227,7 @@ test("without a label, an update keeps a task with its volume although another n
 
 test("a start-first update warns about the volume, and keeps the old task if the new one is never healthy", async () => {
   const health = ["--health-cmd", 'test -z "$BROKEN"', "--health-interval", "200ms", "--health-start-period", "1h"];
-  const flags = ["--mount", "src=eager,dst=/data", "--update-order", "start-first", ...health];
+  const flags = ["--mount", "src=eager,dst=/data", "--update-order", "start-first", ...health, ...UNPINNED];
   const old = await shellService("eager", flags, 'test -z "$BROKEN" && exec sleep 9999; sleep 1; exit 1');
   const { stderr } = await lab.try("manager", "service", "update", "-d", "--env-add", "BROKEN=1", "eager");
   assert.match(stderr, /start-first and writes to volume eager/);
@@ -242,7 +243,18 @@ test("a restart returns to its volume after a start-first update on another node
   const health = ["--health-cmd", 'test -z "$BROKEN"', "--health-interval", "200ms", "--health-start-period", "1h"];
   await manager("node", "update", "--availability", "pause", "manager");
   await manager(
-    ...["service", "create", "-d", "--no-resolve-image", "--init", "--name", "undone", "--restart-delay", "1s"],
+    ...[
+      "service",
+      "create",
+      "-d",
+      "--no-resolve-image",
+      "--init",
+      "--name",
+      "undone",
+      ...UNPINNED,
+      "--restart-delay",
+      "1s",
+    ],
     ...["--mount", "src=undone,dst=/data", "--update-order", "start-first", ...health, POSTGRES_IMAGE, "sleep", "9999"],
   );
   const old = await runsOnWorker("undone");
@@ -263,7 +275,7 @@ test("a task that is slow to stop delays neither a service that shared its volum
   // Under this name, only the node can tell that it is a socket.
   assert.equal((await lab.in(WORKER, "ln", "-s", lab.host(WORKER).socket, "/run/engine")).code, 0);
   const socket = ["--mount", "type=bind,src=/run/engine,dst=/engine"];
-  const uploads = ["--mount", "src=uploads,dst=/data"];
+  const uploads = ["--mount", "src=uploads,dst=/data", "--label", "skein.placement.writers=multiple"];
   const [slow, web] = await Promise.all([
     shellService("slow", [...socket, ...uploads, "--stop-grace-period", "1h", "--stop-signal", "SIGCONT"]),
     shellService("web", uploads),
@@ -276,11 +288,10 @@ test("a task that is slow to stop delays neither a service that shared its volum
   await manager("service", "rm", "web", "proxy");
 });
 
-test("a command's pin outlasts its label, holds back an update, and is spared by a prune but not by volume rm", async () => {
-  const container = await shellService("pruned", ["--mount", "src=pruned,dst=/data", ...pinning.staying]);
+test("a command's pin overrides the label, holds back an update, and is spared by a prune but not by volume rm", async () => {
+  const container = await shellService("pruned", ["--mount", "src=pruned,dst=/data", ...UNPINNED]);
   const warningOf = async (...flags: string[]) =>
     (await lab.try("manager", "service", "update", "-d", ...flags, "pruned")).stderr;
-  assert.match(await warningOf("--label-rm", "skein.placement.stay"), /skein service pin pruned/);
   assert.match((await skeinService("pin", "pruned.1")).stderr, /applies to all of its slots/);
   assert.equal((await skeinService("pin", "pruned")).stdout, `pruned.1 is pinned to volume pruned on ${WORKER}\n`);
   assert.match(await warningOf("--constraint-add", "node.role==manager"), /update of pruned\.1 is waiting/);
@@ -307,19 +318,23 @@ test("a command's pin outlasts its label, holds back an update, and is spared by
   assert.equal((await skeinService("unpin", "pruned")).stdout, "pruned is not pinned\n");
 });
 
-test("a pinned database has one writer in a start-first update, and beside its twin", async () => {
+test("a pinned database has one writer in a start-first update, beside its renamed copy, and when it is scaled", async () => {
   const old = await verify("staying");
   const order = ["service", "update", "-d", "staying", "--update-order"];
   assert.match((await lab.try("manager", ...order, "start-first", "--force")).stderr, /this update is stop-first/);
   await manager(
     ...["service", "create", "-d", "--no-resolve-image", "--name", "renamed", "--user", "nobody"],
-    ...["--mount", "src=staying,dst=/data", ...pinning.staying],
+    ...["--mount", "src=staying,dst=/data", "--env", "TZ=CET"],
     ...(await environmentFlags("staying")),
     POSTGRES_IMAGE,
   );
   await verify("staying", old);
   await shows("renamed", /waiting for service staying, which writes to volume staying/);
   await manager("service", "rm", "renamed");
+  await manager("service", "scale", "-d", "staying=2");
+  await shows("staying", /has had only one replica on volume staying/);
+  await manager("service", "scale", "-d", "staying=1");
+  await verify("staying");
   await manager(...order, "stop-first");
 });
 
@@ -327,7 +342,7 @@ test("a first pin finds its volume, and waits once that has been recreated", asy
   const inVolume = (...command: string[]) =>
     lab.ok(WORKER, "run", "--rm", "-v", "found:/found", "--entrypoint", "sh", POSTGRES_IMAGE, "-c", ...command);
   await inVolume("echo row >/found/rows");
-  await shellService("found", ["--mount", "src=found,dst=/data", ...pinning.staying]);
+  await shellService("found", ["--mount", "src=found,dst=/data"]);
   await shows("found", /uses the existing volume found on worker-1 \(4 B, written \d+ s ago\)/);
   await manager("service", "scale", "-d", "found=0");
   await eventually(
@@ -351,7 +366,7 @@ test("skein service release lets a drained node's task go, and the move is repor
     ["staying.2", /has no slot 2/],
     ["staying.one", /expected SERVICE\.SLOT/],
     ["missing.1", /not found/],
-    ["constrained.1", /skein\.placement\.stay=true/],
+    ["constrained.1", /service constrained is not pinned/],
   ] as const) {
     const { code, stderr } = await release(task);
     assert.equal(code, 1);

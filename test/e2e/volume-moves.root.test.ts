@@ -280,80 +280,76 @@ test("a node finds what would fail a task's start, and creates nothing", async (
   assert.equal(existsSync(join(scratch, "missing")), false);
 });
 
-test(
-  "a drain moves an unpinned database once its port is free and its nested volume is rescued",
-  longOnly,
-  async () => {
-    const target = await pinnedTo();
-    const source = otherThan(target);
-    await manager(`run --name template --network none ${POSTGRES_IMAGE} mkdir -pm 777 /srv/data`);
-    // The second volume has only the image's files.
-    const volumes = 'VOLUME ["/srv/data", "/usr/share/postgresql"]';
-    await lab.ok("manager", "commit", "--change", volumes, "template", "nested");
-    const create = `service create -d --no-resolve-image --stop-grace-period 0s --update-monitor 1ms --constraint node.hostname==${source}`;
-    const mounts =
-      "--mount src=plain,dst=/srv --mount src=shared,dst=/usr/share --publish mode=host,published=5433,target=5432";
-    const serve = "sed s,/data,/srv/data,g /usr/bin/serve >/tmp/serve; exec sh /tmp/serve";
-    await lab.ok(
-      "manager",
-      ...`${create} --name plain --user nobody --constraint node.role==worker ${mounts} nested`.split(" "),
-      "sh",
-      "-c",
-      serve,
+test("a drain moves a database once its port is free and its nested volume is rescued", longOnly, async () => {
+  const target = await pinnedTo();
+  const source = otherThan(target);
+  await manager(`run --name template --network none ${POSTGRES_IMAGE} mkdir -pm 777 /srv/data`);
+  // The second volume has only the image's files.
+  const volumes = 'VOLUME ["/srv/data", "/usr/share/postgresql"]';
+  await lab.ok("manager", "commit", "--change", volumes, "template", "nested");
+  const create = `service create -d --no-resolve-image --stop-grace-period 0s --update-monitor 1ms --constraint node.hostname==${source}`;
+  const mounts =
+    "--mount src=plain,dst=/srv --mount src=shared,dst=/usr/share --publish mode=host,published=5433,target=5432";
+  const serve = "sed s,/data,/srv/data,g /usr/bin/serve >/tmp/serve; exec sh /tmp/serve";
+  await lab.ok(
+    "manager",
+    ...`${create} --name plain --user nobody --constraint node.role==worker ${mounts} nested`.split(" "),
+    "sh",
+    "-c",
+    serve,
+  );
+  await manager(`${create} --name agent --mode global --mount src=cache,dst=/cache ${POSTGRES_IMAGE} sleep 9999`);
+  const query = (host: string, text: string) =>
+    eventually(
+      text,
+      despiteErrors(async () =>
+        lab.ok(host, "exec", await containerOn(host, "plain"), "psql", "-h", "/tmp", "-U", "postgres", "-qAtc", text),
+      ),
     );
-    await manager(`${create} --name agent --mode global --mount src=cache,dst=/cache ${POSTGRES_IMAGE} sleep 9999`);
-    const query = (host: string, text: string) =>
-      eventually(
-        text,
-        despiteErrors(async () =>
-          lab.ok(host, "exec", await containerOn(host, "plain"), "psql", "-h", "/tmp", "-U", "postgres", "-qAtc", text),
-        ),
-      );
-    await shows("plain", /Running/);
-    const row = await query(source, "insert into acks values (gen_random_uuid()) returning id");
-    await manager(`service update -d --no-resolve-image --constraint-rm node.hostname==${source} plain`);
-    const container = await containerOn(source, "plain");
-    const rival = await lab.ok(target, "run", "-d", "-p", "5433:1", await imageId(), "sleep", "9999");
+  await shows("plain", /Running/);
+  const row = await query(source, "insert into acks values (gen_random_uuid()) returning id");
+  await manager(`service update -d --no-resolve-image --constraint-rm node.hostname==${source} plain`);
+  const container = await containerOn(source, "plain");
+  const rival = await lab.ok(target, "run", "-d", "-p", "5433:1", await imageId(), "sleep", "9999");
 
-    const drain = `node drain --move-volumes ${source}`;
-    const message = await refused(
-      drain,
-      /nothing was moved[\s\S]+plain.1 has written to \/srv\/data, .*--discard-nested/,
-    );
-    assert.match(message, /plain.1 cannot start on worker-\d: Bind for 0.0.0.0:5433 failed: port is already allocated/);
-    assert.doesNotMatch(message, /share/);
-    assert.match(await succeeds(`${drain} --dry-run --leave plain`), /warning: plain.1 leaves its volumes behind/);
-    await refused(`${drain} --leave plane`, /service plane not found/);
-    await lab.ok(target, "rm", "-f", rival);
-    assert.match(await succeeds(`${drain} --dry-run --discard-nested`), /warning: plain.1 has written to/);
-    assert.equal(await containerOn(source, "plain"), container);
+  const drain = `node drain --move-volumes ${source}`;
+  const message = await refused(
+    drain,
+    /nothing was moved[\s\S]+plain.1 has written to \/srv\/data, .*--discard-nested/,
+  );
+  assert.match(message, /plain.1 cannot start on worker-\d: Bind for 0.0.0.0:5433 failed: port is already allocated/);
+  assert.doesNotMatch(message, /share/);
+  assert.match(await succeeds(`${drain} --dry-run --leave plain`), /warning: plain.1 leaves its volumes behind/);
+  await refused(`${drain} --leave plane`, /service plane not found/);
+  await lab.ok(target, "rm", "-f", rival);
+  assert.match(await succeeds(`${drain} --dry-run --discard-nested`), /warning: plain.1 has written to/);
+  assert.equal(await containerOn(source, "plain"), container);
 
-    // As the manual says.
-    const [, anonymous] = /anonymous volume (\w{64})/.exec(JSON.stringify(await api("GET", "doctor"))) ?? [];
-    await lab.ok(
-      source,
-      ...`create --name rescue -v ${anonymous}:/from:ro -v plain:/to ${await imageId()} cp -a /from/. /to/`.split(" "),
-    );
-    await manager("service scale -d plain=0");
-    await eventually("it has stopped", async () => (await containerOn(source, "plain")) === "");
-    await lab.ok(source, "start", "--attach", "rescue");
-    await lab.ok(source, "rm", "rescue");
-    await manager(`node update --availability pause ${target}`);
-    await manager(
-      "service update -d --no-resolve-image --mount-rm /srv --mount-add src=plain,dst=/srv/data --replicas 1 plain",
-    );
-    await shows("plain", /Running/);
-    await manager(`node update --availability active ${target}`);
+  // As the manual says.
+  const [, anonymous] = /anonymous volume (\w{64})/.exec(JSON.stringify(await api("GET", "doctor"))) ?? [];
+  await lab.ok(
+    source,
+    ...`create --name rescue -v ${anonymous}:/from:ro -v plain:/to ${await imageId()} cp -a /from/. /to/`.split(" "),
+  );
+  await manager("service scale -d plain=0");
+  await eventually("it has stopped", async () => (await containerOn(source, "plain")) === "");
+  await lab.ok(source, "start", "--attach", "rescue");
+  await lab.ok(source, "rm", "rescue");
+  await manager(`node update --availability pause ${target}`);
+  await manager(
+    "service update -d --no-resolve-image --mount-rm /srv --mount-add src=plain,dst=/srv/data --replicas 1 plain",
+  );
+  await shows("plain", /Running/);
+  await manager(`node update --availability active ${target}`);
 
-    assert.match(
-      await succeeds(drain),
-      /^warning: agent.worker-\d leaves volume cache behind[\s\S]+plain.1 moved to[\s\S]+is drained/,
-    );
-    assert.deepEqual([await query(target, "select id from acks"), await pinnedTo("plain")], [row, ""]);
-    await manager("service rm plain agent");
-    await manager(`node update --availability active ${source}`);
-  },
-);
+  assert.match(
+    await succeeds(drain),
+    /^warning: agent.worker-\d leaves volume cache behind[\s\S]+plain.1 moved to[\s\S]+is drained/,
+  );
+  assert.deepEqual([await query(target, "select id from acks"), await pinnedTo("plain")], [row, ""]);
+  await manager("service rm plain agent");
+  await manager(`node update --availability active ${source}`);
+});
 
 test("a restore that writes no file changes nothing", async () => {
   const host = await pinnedTo();

@@ -78,8 +78,8 @@ test("the commands of a move's refusals clear its way", async () => {
   await shell(
     "docker node update --label-add disk=ssd worker-1",
     "docker node update --availability pause manager",
-    `${CREATE} db --constraint node.labels.disk==ssd ${rest}`,
-    `${CREATE} reader ${rest}9`,
+    `${CREATE} db --label skein.placement.stay=false --constraint node.labels.disk==ssd ${rest}`,
+    `${CREATE} reader --label skein.placement.stay=false ${rest}9`,
     `${CREATE} agent --mode global ${ON_WORKER} ${rest}`,
     "docker create -v rows:/data alpine true # on worker-1",
   );

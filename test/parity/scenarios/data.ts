@@ -68,7 +68,11 @@ export const data: readonly Scenario[] = [
   },
   {
     name: "an application with uploads is released start-first beside its worker",
-    given: (o) => o.stack({ web: { ...db, update: { order: "start-first" } }, worker: { ...db, image: "$APP:v1" } }),
+    given: (o) =>
+      o.stack({
+        web: { ...db, update: { order: "start-first" }, deploy: { labels: { "skein.placement.writers": "multiple" } } },
+        worker: { ...db, image: "$APP:v1" },
+      }),
     when: (o) => o.run("TAG=v2 deploy"),
     wanted: { running: { web: "v2", worker: "v1" }, data: { data: ["v1 v1 v2"] }, overlaps: ["web"], outages: [] },
   },

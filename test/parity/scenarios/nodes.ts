@@ -57,7 +57,10 @@ const scenarios: readonly Scenario[] = [
   },
   {
     name: "a forced update spreads a service over a node that has returned",
-    given: (o) => onFirstWorker(o, { web: { replicas: 2, volumes: ["data:/cache"] } }),
+    given: (o) =>
+      onFirstWorker(o, {
+        web: { replicas: 2, volumes: ["data:/cache"], deploy: { labels: { "skein.placement.stay": "false" } } },
+      }),
     async when(o) {
       await o.run("docker service update -d --force $WEB");
       await o.try("on worker-2 containers $WEB | grep .");
