@@ -91,7 +91,7 @@ before(async () => {
   for (const host of hosts) await switchDaemon(lab, host, released);
   await Promise.all(hosts.map((host) => lab.ok(host, "load", "-q", "-i", archive)));
   await lab.swarm();
-  project = cleanup.use(await LabProject.create(lab, "shop", {}));
+  project = cleanup.use(await LabProject.create(lab, "shop", { "stack.yml": {} }));
   await sh("docker network create --driver overlay --attachable net");
   const together = { placement: { constraints: ["node.hostname==worker-1"] } };
   const shared = {
