@@ -72,8 +72,8 @@ export function PinNotes({ plan: { waiting = [], unpins } }: { readonly plan: Pl
       ))}
       {unpins && (
         <p class="warn">
-          The service loses its pin with the label, and can then start on another node without its data. To keep the
-          pin, choose Pin on its page first.
+          The service loses its pin, and can then start on another node without its data. To keep the pin, first run{" "}
+          <code>skein service pin</code>.
         </p>
       )}
     </>

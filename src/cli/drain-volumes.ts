@@ -15,6 +15,7 @@ import {
 } from "./volume-moves.ts";
 
 export interface DrainVolumeFlags extends VolumeMoveFlags {
+  readonly moveVolumes?: boolean;
   readonly leave?: readonly string[];
 }
 
@@ -61,7 +62,7 @@ export function requireMovable(plans: readonly VolumeMovePlan[]): void {
   const refused = plans.filter(({ refusals }) => refusals.length > 0);
   if (refused.length === 0) return;
   const flags = [...new Set(refused.map(({ service }) => `--leave ${service}`))].join(" ");
-  const otherwise = `With ${flags}, those volumes stay: a pinned task then waits for its node, and any other starts without them.`;
+  const otherwise = `With ${flags}, those volumes stay, and their tasks wait for the node.`;
   throw conflict(["nothing was moved or drained", ...refused.map(refusalOf), otherwise].join("\n"));
 }
 

@@ -92,10 +92,7 @@ export function nodeCommand(): Command {
       "--deadline <duration>",
       "stop the tasks that have not moved by then; kept as a label of the node (default: 10m)",
     )
-    .option(
-      "--move-volumes",
-      "first move the volumes of pinned services and of others with one replica, as skein service move does",
-    )
+    .option("--move-volumes", "first move the pinned volumes, as skein service move does")
     .option(...maxDowntimeOption)
     .option(...verifyOption)
     .option(...discardNestedOption)

@@ -9,8 +9,8 @@ import { print } from "./follow.ts";
 import { writeStderr } from "./output.ts";
 
 const descriptions = {
-  pin: "keep each slot of SERVICE on the node that has its volumes, whatever is deployed later; restarts nothing",
-  unpin: "end the pin that `pin` made, so that SERVICE may start on another node without its data",
+  pin: "keep each slot of SERVICE on its node, also for bind mounts and volumes with options; overrides its label, restarts nothing",
+  unpin: "let SERVICE start on another node without its data, as suits a cache; overrides the default and its label",
 };
 
 function printState({ service, pinnedBy, pins, multipleWriters, warnings }: ServicePinView): void {

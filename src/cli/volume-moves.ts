@@ -18,8 +18,6 @@ export interface VolumeMoveFlags extends OutputFlags {
   readonly maxDowntime?: string;
   readonly verify?: string;
   readonly discardNested?: boolean;
-  /** Set by `skein node drain --move-volumes`, which also moves the volumes of services that are not pinned. */
-  readonly moveVolumes?: boolean;
 }
 
 export const maxDowntimeOption = [

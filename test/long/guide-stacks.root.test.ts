@@ -43,7 +43,7 @@ const checks: Record<(typeof guideStacks)[number]["page"], () => Promise<void>> 
 
   async "stateful.md"() {
     await sql("create table notes as select 'saved' as text");
-    assert.match(await shell("skein service ls"), /shop_db\.1 +running +shop_data +manager +by label/);
+    assert.match(await shell("skein service ls"), /shop_db\.1 +running +shop_data +manager +by default/);
     await shell("docker service update --force --detach shop_db", "skein wait shop");
     assert.equal(await sql("select text from notes"), "saved");
   },

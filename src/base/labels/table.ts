@@ -24,6 +24,8 @@ export interface LabelDefinition {
     | "destinations";
   /** The value that applies without the label, if `value` names a parser. */
   readonly default?: string;
+  /** Describes what applies without the label, if that is none of its values. */
+  readonly withoutLabel?: string;
   /**
    * The effect of changing the label. With `live`, running tasks get the new value; with `new tasks`, they keep the old
    * one.
@@ -234,6 +236,7 @@ export const labelTable = {
   "skein.placement.stay": {
     scopes: ["service"],
     value: ["false", "true"],
+    withoutLabel: "pinned to its named local volumes that have no options",
     change: "at once",
     underDocker: "would move its tasks away from their volumes",
     help: "Overrides the default, which pins a service to the nodes of its plain local volumes. `skein service pin` and `unpin` override the label.",
@@ -323,6 +326,7 @@ export const labelTable = {
   "skein.replica.volumes": {
     scopes: ["service"],
     value: ["separate", "shared"],
+    withoutLabel: "replicas spread, but those of a service that has had only one wait",
     change: "new tasks",
     help: "Whether the new replicas of a pinned service join the first one's local volumes. `skein deploy` sets `shared`.",
     page: "stateful.md",

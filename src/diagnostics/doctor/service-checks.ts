@@ -3,7 +3,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatHostPort } from "../../base/net/host-port.ts";
 import { count, shown } from "../../base/text.ts";
-import { stays, isPinTurnedOff } from "../../swarm/manager/data/pins/pinned.ts";
+import { canBePinned, stays, isPinTurnedOff } from "../../swarm/manager/data/pins/pinned.ts";
 import { storageName, storageOf } from "../../swarm/volumes/storage.ts";
 import { withComposeRemedy } from "../health/compose-remedies.ts";
 import { finding, type FindingSubject, aboutService } from "../health/findings.ts";
@@ -132,11 +132,14 @@ export function checkVolumes({ swarm, checked }: DoctorFacts): CheckOutcome {
       .map(({ volumeWarning: why, slot }) =>
         finding("volume-left", subject, { what: `task ${slot} has left its volume`, why, key: `${slot}` }),
       );
-    const mayMove = tasks.length > 0 && service.spec?.mode.case === "replicated" && !stays(service);
+    // The default pin leaves out a volume with options, which may still be on one node's disk.
+    const isExternal = (source: string) => service.volumesWithOptions.includes(source);
+    const exposed = stays(service) ? [] : [...new Set(tasks.flatMap(localVolumes))].filter((one) => !isExternal(one));
+    const mayMove = exposed.length > 0 && service.spec?.mode.case === "replicated" && canBePinned(service);
     const allowed = mayMove ? nodesMeetingConstraints(service, swarm.nodes).length : 0;
     if (allowed < 2) return moved;
-    const what = `its tasks may move away from local volume ${shown([...new Set(tasks.flatMap(localVolumes))])}`;
-    const why = `${allowed} nodes may run them, and on another node the volume is empty or different`;
+    const what = `its tasks may move away from local volume ${shown(exposed)}`;
+    const why = `a volume with options is not pinned by default, and ${allowed} nodes may run them`;
     return [...moved, withComposeRemedy(finding("volume-unpinned", subject, { what, why }), [service])];
   });
   const observed = byService.size > 0 ? `${count(byService.size, "service")} with local volumes` : "";

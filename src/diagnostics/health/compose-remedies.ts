@@ -11,7 +11,10 @@ const edits: ReadonlyMap<string, string> = new Map<ProblemCode, string>([
   ["service-resources", "Add a node, or lower `mem_reservation` or `deploy.resources.reservations`"],
   ["service-placement", "Add a node that fits it, or change `deploy.placement`"],
   ["listener-missing", "Make the program listen on the target port, or correct `ports`"],
-  ["volume-unpinned", "Set `skein.placement.stay=true` under `deploy.labels`"],
+  [
+    "volume-unpinned",
+    "Set `skein.placement.stay` under `deploy.labels`, to `false` if the nodes share the volume and else to `true`",
+  ],
 ]);
 
 export function withComposeRemedy(found: Finding, services: readonly Service[]): Finding {

@@ -136,7 +136,7 @@ export const trackedKinds = {
   "service-start-held": kind(
     "services",
     "bad",
-    "Its start could lose data. Follow the message, which `docker service ps --no-trunc {name}` shows in full.",
+    "A task's start could lose data. Follow the message, which `docker service ps --no-trunc {name}` shows in full.",
   ),
   "service-data-held": kind("services", "bad", "Run the job that restores its volumes."),
   "service-resources": kind("services", "bad", "Lower the service's reservations, or add a node."),
@@ -426,7 +426,7 @@ export const doctorKinds = {
   "volume-unpinned": kind(
     "volumes",
     "warn",
-    "Run `skein service pin {name}`, or set the label `skein.placement.stay` in its stack file. If the data may be left behind, set that label to `false`.",
+    "If this volume with options is on one node's disk, run `skein service pin {name}`. If the nodes share it, set the label `skein.placement.stay=false`.",
   ),
   "volume-nested": kind(
     "volumes",

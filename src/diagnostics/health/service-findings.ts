@@ -16,6 +16,13 @@ const dataCodes = {
   held: "service-data-held",
 } as const;
 
+/** The waits that protect data. Each message names the command or label that ends it. */
+const HELD_STARTS = [
+  /^waiting for (its files:|a choice between|(service|container) \S+, which writes|another node:|all managers)/,
+  /^waiting, because \S+ has had only one replica/,
+  /^waiting for .*: no node has them all/,
+];
+
 const isRollback = ({ verdict }: ServiceState) => verdict.cause === "rolled-back" || verdict.cause === "rolling-back";
 
 const isUpdateBlocked = ({ verdict, update }: ServiceState) =>
@@ -27,10 +34,10 @@ function serviceCode(service: ServiceState, why: string, isShort: boolean) {
   if (dataWait && dataWait.cause !== "update") return dataCodes[dataWait.cause];
   if (update.state === "paused") return "update-paused";
   if (isRollback(service) && why === verdict.reason) return "update-rolled-back";
+  if (HELD_STARTS.some((text) => text.test(why))) return "service-start-held";
   if (isUpdateBlocked(service) && !isShort) return "update-blocked";
   if (verdict.cause === "rerunning") return "service-rerun";
   if (verdict.cause === "stopped" && why.includes("exited with status 0")) return "service-exited";
-  if (/^waiting for (its files:|a choice between|service \S+, which writes)/.test(why)) return "service-start-held";
   if (why.includes("insufficient resources")) return "service-resources";
   if (why.startsWith("no suitable node")) return "service-placement";
   return /^task: [^;]*out of memory/.test(why) ? "service-memory" : "service-tasks";

@@ -52,7 +52,7 @@ export const featureTable = {
     condition: "rsync",
   },
   "move-checks": {
-    help: "checks whether a task could start; as a manager, also moves the volumes of unpinned services",
+    help: "checks whether a task could start",
   },
   "volume-identity": {
     help: "records and reports which data each pinned volume has",

@@ -31,7 +31,7 @@ const withoutPin = (name: string): string =>
   `so it can start on another node without its data. For a pin that no deploy removes, run: skein service pin ${name}`;
 
 export function lostPinWarning(before: Service, after: Service): string | undefined {
-  if (!pinnedBy(before).includes("label") || stays(after) || !canBePinned(after)) return undefined;
+  if (!pinnedBy(before).includes("label") || stays(after) || after.unpinned || !canBePinned(after)) return undefined;
   const name = nameOf(after);
   return `service ${name} is no longer pinned: it lost the label skein.placement.stay=true, ${withoutPin(name)}`;
 }

@@ -101,7 +101,7 @@ function report(change: Change = {}) {
 const texts = (change: Change) =>
   report(change).findings.map(({ level, check, name, what }) => `${level} ${check} ${name}: ${what}`);
 
-function database(labels = {}, constraints: string[] = [], options = {}): Change {
+function database(labels = {}, constraints: string[] = [], options = {}, volumesWithOptions: string[] = []): Change {
   const mounts = [
     { type: Mount_Type.VOLUME, source: "data", target: "/d", volumeOptions: { driverConfig: { options } } },
   ];
@@ -113,9 +113,10 @@ function database(labels = {}, constraints: string[] = [], options = {}): Change
   } as const;
   const running = { desiredState: TaskState.RUNNING, status: { state: TaskState.RUNNING } };
   const tasks = [create(TaskSchema, { id: "task1", serviceId: "s", nodeId: "a", slot: 1n, spec: task, ...running })];
-  return { swarm: { services: [create(ServiceSchema, { id: "s", spec })], tasks } };
+  return { swarm: { services: [create(ServiceSchema, { id: "s", spec, volumesWithOptions })], tasks } };
 }
 
+const onDisk = { type: "none", o: "bind", device: "/mnt/disk" };
 const down = { status: { state: NodeStatus_State.DOWN, addr: "ip-c" } };
 const silent = { members: 2, peers: [{ address: "ip-c", tcp: "nothing" as const }] };
 const at = (ms: number) => ({ receivedAt: NOW + ms, sentAt: NOW + ms });
@@ -214,7 +215,7 @@ const cases: [Change, ...string[]][] = [
     { b: { problems: [{ code: "any", check: "host", level: "bad", text: "full", remedy: "Raise it." }] } },
     "bad host b: full",
   ],
-  [database(), "warn volumes db: its tasks may move away from local volume data"],
+  [database({}, [], onDisk), "warn volumes db: its tasks may move away from local volume data"],
 ];
 for (const [change, ...expected] of cases) {
   test(`finding: ${expected.join(", ")}`, () => {
@@ -241,9 +242,11 @@ test("these are not findings", () => {
     },
     "a Docker node": { swarm: { nodes: [node("a"), node("b"), docker] } },
     "a path without a verdict": { b: { dataPaths: { total: 1, paths: [{ ...pathTo("a"), state: "unknown" }] } } },
-    "a pinned volume": database({ "skein.placement.stay": "true" }),
+    "a plain volume": database(),
+    "a pinned volume": database({ "skein.placement.stay": "true" }, [], onDisk),
     "a volume that may be left behind": database({ "skein.placement.stay": "false" }),
-    "a constraint to one node": database({}, ["node.hostname==a"]),
+    "a constraint to one node": database({}, ["node.hostname==a"], onDisk),
+    "an external volume with options": database({}, [], {}, ["data"]),
     "an NFS volume": database({}, [], { type: "nfs" }),
   };
   for (const [what, change] of Object.entries(harmless)) assert.deepEqual(texts(change), [], what);

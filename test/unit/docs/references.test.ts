@@ -26,7 +26,7 @@ test("docs/reference/labels.md matches the label table", () => {
         ...(scopes.join() === "service" ? [] : [`- **On:** ${scopes.map((scope) => `${scope}s`).join(", ")}`]),
         `- **Value:**${choices.length > 0 ? "" : ` ${syntaxOf(value).replaceAll("*", "\\*")}`}`,
         ...choices.map((line) => line.replace(/\{port\|(.*?)\}/, "$1")),
-        ...(fallback ? [`- **Default:** \`${fallback}\``] : []),
+        ...(fallback ? [`- **Default:** ${rest.withoutLabel ?? `\`${fallback}\``}`] : []),
         ...(change === "at once" ? [] : [`- **A change** ${changes[change]}.`]),
         ...(feature || needs ? [`- **Tasks need** ${needs ?? `a node with the feature \`${feature}\``}.`] : []),
         ...(underDocker ? [`- **Docker** ${underDocker}.`] : []),

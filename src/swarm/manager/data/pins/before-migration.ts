@@ -15,7 +15,8 @@ import { hasPinRecords } from "./records.ts";
 
 function upgradeAdvice(view: Reader): string {
   const names = managersBelowSchema(view.all("node"), schemaVersionAfter("volumes")).map(nodeNameOf);
-  return names.length > 0 ? `upgrade Skein on ${shown(names)}, or remove that manager` : "the migration is under way";
+  if (names.length === 0) return "the migration is under way";
+  return `upgrade Skein on ${shown(names)}, or remove that manager: run 'skein hosts upgrade', or 'docker node demote NODE'`;
 }
 
 export function requirePinRecords(view: Reader): void {

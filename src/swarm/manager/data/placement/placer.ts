@@ -55,8 +55,9 @@ export interface FirstPinInputs {
 /** During a wait of the usual length, the task keeps its status. */
 const later: PinnedPlacement = { placements: [], unplaced: [], explanation: "" };
 
-const SEPARATE_TEXT =
-  "waiting for another node: each that could run it has another replica's volume. Add a node, or lower the replicas";
+const separateText = (service: Service): string =>
+  "waiting for another node: each that could run it has another replica's volume. " +
+  `Add a node, or lower the replicas with 'docker service scale ${nameOf(service)}=NUMBER'`;
 
 const awaitingData = (task: Task, explanation: string): PinnedPlacement => ({
   placements: [],
@@ -148,7 +149,7 @@ export class PinnedPlacer {
       eligible.flatMap((info) => {
         const wait = isLost(info.node) ? undefined : writerWaitOn(info.node.id, task, service, view);
         if (wait) return [[info, wait] as const];
-        return binding.taken.has(info.node.id) ? [[info, SEPARATE_TEXT] as const] : [];
+        return binding.taken.has(info.node.id) ? [[info, separateText(service)] as const] : [];
       }),
     );
     const placed = this.#placeWithCopy(
