@@ -33,7 +33,7 @@ async function twoGroups(world: World) {
 
 const writer = /docker service rm db.*skein\.placement\.writers=multiple/;
 const move = /skein service move [ab]\.1 n\d/;
-const waits: [string, (world: World) => Promise<Service>, RegExp][] = [
+const waits: [string, (world: World) => Promise<Service>, RegExp, { isMigrated: boolean }?][] = [
   ["a second writer", (world) => world.deploy().then(() => world.deploy({ name: "renamed" })), writer],
   [
     "an update that makes a second writer",
@@ -68,12 +68,13 @@ const waits: [string, (world: World) => Promise<Service>, RegExp][] = [
       return world.deploy();
     },
     /upgrade Skein on old.*skein hosts upgrade/,
+    { isMigrated: false },
   ],
 ];
 
-for (const [what, begin, remedy] of waits) {
+for (const [what, begin, remedy, store] of waits) {
   test(`${what} waits, and names its remedy`, async (t) => {
-    const world = await swarm(t);
+    const world = await swarm(t, store);
     const { id } = await begin(world);
     await world.run(60_000);
     const { control, clock } = world;
