@@ -332,6 +332,8 @@ export interface ControlApi {
   pins(): readonly VolumePin[];
   /** Says whom a service waits for or can write beside, after a change from `before`. It need not be stored. */
   writerWarnings(before: Service | undefined, service: Service): string[];
+  /** Says why the service's replicas after the first would wait. It need not be stored. */
+  scalingWait(service: Service): string | undefined;
   /** Has the effect of the label `skein.placement.stay`, without changing the spec. */
   pinService(id: string, multipleWriters?: boolean): Promise<Service>;
   /** Turns a service's pin off, whatever its labels say. `ref` is a service's ID, or the name of a removed service. */

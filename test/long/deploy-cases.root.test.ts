@@ -286,6 +286,43 @@ describe("skein deploy", { concurrency: true }, () => {
     assert.equal(await project.shell("cat new/runs"), "run\nrun\n");
   });
 
+  test("keeps a group together without a constraint, so that it can move", async () => {
+    const services = {
+      web: { ...sleeper, scale: 2, volumes: ["media:/media"] },
+      worker: { ...sleeper, volumes: ["media:/media", "static:/static"] },
+      proxy: { ...sleeper, volumes: ["static:/static:ro"] },
+    };
+    const file = { services, volumes: { media: {}, static: {} } };
+    await using project = await LabProject.create(lab, "group", { "compose.yaml": file });
+    assert.doesNotMatch(await project.deploy("--yes"), /runs only/);
+    await project.shell(
+      "docker exec group_web.2 touch /media/file && docker exec group_worker.1 cp /media/file /static",
+    );
+    await project.shell("skein service move group_web.1");
+    assert.match(await project.deploy(), /Nothing needs to change/);
+    assert.equal(await project.shell("docker exec group_proxy.1 ls /static"), "file\n");
+  });
+
+  test("refuses a second replica on a volume that has had one, before any change", async () => {
+    const file = (db: object, others = {}) => ({
+      "compose.yaml": {
+        services: { db: { ...sleeper, volumes: ["data:/data"], ...db }, ...others },
+        volumes: { data: {} },
+      },
+    });
+    await using project = await LabProject.create(lab, "single", file({}));
+    await project.deploy("--yes");
+    project.write(file({ scale: 2 }, { added: sleeper }));
+    const { code, stderr } = await project.tryDeploy("--yes");
+    assert.equal(code, 1);
+    assert.match(stderr, /single_db.*skein\.replica\.volumes=separate.*skein\.placement\.writers=multiple/);
+    assert.equal(await project.shell("docker stack services --format '{{.Replicas}}' single"), "1/1\n");
+    project.write(file({ deploy: { replicas: 2, labels: { "skein.replica.volumes": "separate" } } }));
+    await project.deploy("--yes");
+    await project.shell("docker exec single_db.1 touch /data/row");
+    assert.equal(await project.shell("docker exec single_db.2 ls /data"), "");
+  });
+
   test("starts a stopped server again, but not a finished script", async () => {
     const command = ["sh", "-c", "trap 'exit 0' TERM; sleep 9999 & wait"];
     const services = {

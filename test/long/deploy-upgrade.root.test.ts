@@ -73,13 +73,17 @@ async function upgradeTo(program?: string): Promise<void> {
   }
 }
 
-test("the new command changes nothing on the daemons of 0.6", async () => {
+test("the new command refuses the project on the daemons of 0.6", async () => {
   await upgradeTo(released);
-  await assertUnchanged();
+  const { code, stderr } = await project.tryDeploy("--yes");
+  assert.equal(code, 1);
+  assert.match(stderr, /nothing was deployed.*upgrade Skein on manager/s);
+  assert.equal(await tasks(), deployed);
 });
 
 test("the upgrade of the daemons and the next deploy restart nothing", async () => {
   await upgradeTo();
+  await eventually("the store is migrated", async () => (await project.tryDeploy("--dry-run")).code === 0);
   await assertUnchanged();
 });
 
@@ -98,8 +102,8 @@ test("a changed service gets the new defaults, and keeps its data and its host n
   await assertUnchanged();
 });
 
-test("scaled replicas then share the named volume, but not the anonymous one", async () => {
-  await project.shell("docker service scale shop_db=3");
+test("scaled replicas that may write together share the named volume, but not the anonymous one", async () => {
+  await project.shell("docker service update --label-add skein.placement.writers=multiple --replicas 3 shop_db");
   for (const task of ["shop_db.2", "shop_db.3"]) assert.equal(await rowsOf(task), "/named/row\n");
   await project.deploy("--yes");
   assert.equal(await rowsOf("shop_db.1"), "/named/row\n/anonymous/row\n");

@@ -1,6 +1,8 @@
 /** /skein/v1/slots: where each stateful slot has its data. */
+import { schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import { statefulSlots } from "../../swarm/volumes/stateful-slots.ts";
+import { isBindPath } from "../../swarm/volumes/storage.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findService, type SwarmApi, swarmRoute } from "./lookup.ts";
@@ -11,15 +13,18 @@ const NODE_TIMEOUT_MS = 5_000;
 export function slotRoutes(api: SwarmApi): ApiRoute[] {
   return [
     // The stateful slots of all services, or of `service`, with their volumes, nodes and pins. With `oldCopies`, the
-    // nodes are also queried for old copies of the volumes.
+    // nodes are also queried for old copies of the volumes. With `pinnedVolumes`, all pinned volumes are named.
     swarmRoute("GET", "/skein/v1/slots", async ({ query }) => {
       const control = controlOf(api);
       const name = query.string("service");
       const services = name === "" ? control.services() : [findService(control, name)];
       const old = query.bool("oldCopies") ? await api.oldCopies?.(NODE_TIMEOUT_MS) : undefined;
+      const namesPins = query.bool("pinnedVolumes") && control.cluster().schemaVersion >= schemaVersionAfter("volumes");
+      const pinned = namesPins && new Set(control.pins().flatMap(({ source }) => (isBindPath(source) ? [] : source)));
       const list: StatefulSlotList = {
         slots: statefulSlots(control, services, old?.copies ?? []),
         unreachable: old?.unreachable ?? [],
+        ...(pinned && { pinnedVolumes: [...pinned] }),
       };
       return json(list);
     }),

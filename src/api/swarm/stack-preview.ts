@@ -27,12 +27,15 @@ export function stackPreviewRoutes(api: SwarmApi): ApiRoute[] {
       return json(serviceToJson(withDefaults(create(ServiceSchema, { spec }))).Spec);
     }),
     // The warnings about pins and data that creating or updating the service with this spec would give.
+    // `scalingWait` says why its replicas after the first would wait.
     swarmRoute("POST", "/skein/v1/services/warnings", async (request) => {
       const body = specForApiVersion(await request.json(serviceSpec), request);
       const control = controlOf(api);
       const service = control.named("service", body.Name);
       const changed = { ...(service ?? create(ServiceSchema)), spec: serviceSpecToProto(body) };
+      const scalingWait = control.scalingWait(changed);
       return json({
+        ...(scalingWait && { scalingWait }),
         warnings: dataWarnings({ ...(service && { service }), pins: control.pins() }, changed, control),
       });
     }),

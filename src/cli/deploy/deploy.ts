@@ -6,6 +6,7 @@ import { int, list, str, struct } from "../../base/go-json.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { printableLine } from "../../base/quoting.ts";
 import { compareDeploy, loadStack, type RunningStack } from "../../console/stacks/compare.ts";
+import { checkStackData } from "../../console/stacks/data-warnings.ts";
 import { forwardTo } from "../../console/stacks/endpoint.ts";
 import type { NamedVerdict } from "../../diagnostics/rows/types.ts";
 import { confirmChange } from "../confirm.ts";
@@ -13,7 +14,6 @@ import { writeStderr, writeStdout } from "../output.ts";
 import { readVerdicts, type WaitFlags, waitForRelease } from "../wait.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
-import { readDataWarnings } from "./data-warnings.ts";
 import { printDomains } from "./domains.ts";
 import { ProjectImages } from "./images.ts";
 import { findJobWriters } from "./job-writers.ts";
@@ -87,10 +87,10 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   checkPullFlag(flags, loaded.project);
   const swarm = await surveySwarm(target, loaded.project, findings, loaded.directory);
   const running = await loadStack(target, name);
-  const prunable = await prunableServices(session, swarm);
+  const { prunable, disabled } = await servicesNotEnabled(session, swarm);
   const removed = flags.prune ? prunable : [];
   // A first translation without the images finds most problems before the slow steps.
-  const outline = translate(session, swarm, new Map());
+  const outline = translate(session, swarm, new Map(), disabled);
   findConflicts(outline, removed, flags.prune ? [] : prunable);
   const paths = await planProjectPaths(target, outline, flags);
   // Unless the deploy ends here anyway, Compose keeps serving during the builds and pulls, which are slow and may fail.
@@ -98,7 +98,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   findings.throwProblems();
 
   await using images = new ProjectImages(target, clients, flags, outline);
-  const draft = translate(session, swarm, await images.choose(session.loaded));
+  const draft = translate(session, swarm, await images.choose(session.loaded), disabled);
   checkComposeRemains(draft);
   findings.throwProblems();
 
@@ -159,11 +159,19 @@ async function applyWithWritersStopped(session: PlanningSession, stack: StackDra
   await resume([...resumed, ...writers]);
 }
 
-function translate(session: DeploySession, swarm: SwarmSurvey, images: Map<string, ServiceImage>) {
+function translate(
+  session: DeploySession,
+  swarm: SwarmSurvey,
+  images: Map<string, ServiceImage>,
+  disabledServices: readonly string[],
+) {
   const { target, flags, loaded, findings, writtenPaths } = session;
   const isRemote = target.kind !== "unix" || swarm.lacksClientFiles === true;
   const paths = { isRemote, writtenPaths, ...chosenNodeDirectory(flags, isRemote) };
-  return translateProject({ ...loaded, ...paths, swarm, images, fileAt: inspectClientFile }, findings);
+  return translateProject(
+    { ...loaded, ...paths, swarm, images, disabledServices, fileAt: inspectClientFile },
+    findings,
+  );
 }
 
 /** Prints the stack file for `--print`. It neither builds nor pulls images, and works without a swarm. */
@@ -173,15 +181,16 @@ async function printTranslation(session: DeploySession): Promise<void> {
     findings.note("swarm", `${messageOf(error)}; this is the file for a first deploy, with a placeholder as its node`);
     return unknownSwarm;
   });
+  const { disabled } = await servicesNotEnabled(session, swarm);
   const images = new Map<string, ServiceImage>();
-  for (const { name, place, image, extension } of translate(session, swarm, images).services) {
+  for (const { name, place, image, extension } of translate(session, swarm, images, disabled).services) {
     const found = swarm === unknownSwarm ? undefined : await findManagerImage(target, image.reference);
     images.set(name, describeServiceImage(image.reference, image.isBuilt, found));
     if (!found) findings.note(place, "its image was not read, so the image's volumes and health check are left out");
     if (Object.keys(extension).length > 0)
       findings.note(place, `docker stack deploy would ignore its ${EXTENSION_KEY}`);
   }
-  const stack = translate(session, swarm, images);
+  const stack = translate(session, swarm, images, disabled);
   findings.throwProblems();
   for (const path of stack.inlineFiles.keys())
     findings.note(path, "only skein deploy writes this file, with the content that the project specifies");
@@ -190,23 +199,23 @@ async function printTranslation(session: DeploySession): Promise<void> {
 }
 
 /**
- * Returns the services that `--prune` removes. As in Compose, a service whose profile is not enabled still belongs to
- * the project.
+ * Divides the stack's services that this deploy does not include into those that `--prune` removes, and those whose
+ * profile is not enabled. As in Compose, these still belong to the project.
  */
-async function prunableServices({ loaded, flags }: DeploySession, swarm: SwarmSurvey): Promise<string[]> {
+async function servicesNotEnabled({ loaded, flags }: DeploySession, swarm: SwarmSurvey) {
   const { project } = loaded;
   const deployed = swarm.services.flatMap(({ Spec }) => (Spec.Labels[STACK_LABEL] === project.name ? Spec.Name : []));
   const except = (keys: readonly string[]) =>
     deployed.filter((name) => !keys.some((key) => swarmServiceName(project, key) === name));
   const notEnabled = except(Object.keys(project.services));
-  if (notEnabled.length === 0) return [];
-  try {
-    return except((await loaded.compose(["--profile=*", "config", "--services"])).split("\n"));
-  } catch (error) {
+  if (notEnabled.length === 0) return { prunable: [], disabled: [] };
+  const keys = await loaded.compose(["--profile=*", "config", "--services"]).catch((error) => {
     // An error in another profile must not stop a deploy that removes nothing.
     if (flags.prune) throw error;
-    return notEnabled;
-  }
+    return undefined;
+  });
+  const prunable = keys === undefined ? notEnabled : except(keys.split("\n"));
+  return { prunable, disabled: notEnabled.filter((name) => !prunable.includes(name)) };
 }
 
 /** Plans the deploy, and plans it again if services that it replaces anyway gain defaults that they lack. */
@@ -249,7 +258,7 @@ async function makePlan(
       verdicts.some((own) => own.name === name && own.stopped) ? name : [],
     ),
     paths,
-    warnings: await readDataWarnings(target, comparison),
+    warnings: await checkStackData(target, comparison),
     failed: verdicts.filter(({ state }) => state === "failed").map(({ name }) => name),
     completing: verdicts.filter(({ cause }) => cause === "completing").map(({ name }) => name),
   };

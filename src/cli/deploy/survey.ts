@@ -7,6 +7,7 @@ import { call, type EngineAddress, engineRequest } from "../../base/engine-clien
 import { messageOf } from "../../base/errors.ts";
 import { anything, bool, type Decoder, dict, int, list, str, struct } from "../../base/go-json.ts";
 import { type PathSummary, summarizePath } from "../../base/storage/path-summary.ts";
+import { schemaPlugin, schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import { readProjectRecord } from "./project-record.ts";
 import { isCommonPath } from "./translate/draft.ts";
@@ -33,7 +34,7 @@ const node = struct({
   Spec: struct({ Availability: str, Role: str, Labels: dict(str) }),
   Status: struct({ Addr: str, State: str }),
 });
-const volume = struct({ Name: str, Status: dict(anything) });
+const volume = struct({ Name: str, Driver: str, Options: dict(str), Status: dict(anything) });
 const network = struct({ Name: str, Scope: str, Internal: bool, Labels: dict(str) });
 const config = struct({ Spec: struct({ Name: str, Data: str }) });
 const container = struct({
@@ -83,6 +84,7 @@ export const unknownSwarm: SwarmSurvey = {
   contents: { secrets: [], configs: [] },
   containers: [],
   volumeNodes: new Map(),
+  pinnedVolumes: [],
   adoptedVolumes: new Map(),
 };
 
@@ -93,7 +95,7 @@ export async function surveySwarm(
   directory?: string,
 ): Promise<SwarmSurvey> {
   // This request comes first, because it gives a clear error if the engine is not Skein or not a manager.
-  const { slots } = (await engineRequest(target, "/skein/v1/slots")) as StatefulSlotList;
+  const { slots, pinnedVolumes } = (await engineRequest(target, "/skein/v1/slots?pinnedVolumes=1")) as StatefulSlotList;
   const { Swarm: swarm } = await readDecoded(target, "/info", info);
   const nodes = await readDecoded(target, "/nodes", list(node));
   const records = await readDecoded(target, `/configs?${filterQuery({ name: [ADOPTION_PREFIX] })}`, list(config));
@@ -117,10 +119,8 @@ export async function surveySwarm(
       }
     }),
   );
-  const stored = locateVolumes(
-    reports.flatMap(({ volumes }) => volumes),
-    unsearched,
-  );
+  const listed = reports.flatMap(({ volumes }) => volumes);
+  const stored = locateVolumes(listed, unsearched);
   const inUse = slots.flatMap(({ volumes }) =>
     volumes.flatMap(({ source, node: owner }) => (owner ? { name: source, nodeId: owner.id } : [])),
   );
@@ -137,6 +137,9 @@ export async function surveySwarm(
       address: Status.Addr,
       acceptsTasks: Status.State === "ready" && Spec.Availability === "active",
       runsDocker: !Description.Engine.Plugins.some(({ Type, Name }) => Type === "Manager" && Name === "skein"),
+      isOutdated: !Description.Engine.Plugins.some(
+        ({ Type, Name }) => Type === schemaPlugin.type && Number(Name) >= schemaVersionAfter("volumes"),
+      ),
       memoryBytes: Description.Resources.MemoryBytes,
       traits: {
         role: Spec.Role,
@@ -150,6 +153,13 @@ export async function surveySwarm(
     contents: { secrets: await externalNames("secrets"), configs: await externalNames("configs") },
     containers: reports.flatMap(({ containers }) => containers),
     volumeNodes: new Map([...nodesByName(stored), ...nodesByName(inUse)]),
+    hasOptions: new Map(
+      [...Map.groupBy(listed, ({ name }) => name)].map(([name, copies]) => [
+        name,
+        copies.some((copy) => copy.hasOptions),
+      ]),
+    ),
+    pinnedVolumes,
     adoptedVolumes: new Map(records.map(({ Spec }) => [Spec.Name, Buffer.from(Spec.Data, "base64").toString()])),
     partlyMissingPaths: reports.flatMap(({ missingPaths }) => missingPaths),
     lacksClientFiles: target.kind === "unix" && directory !== undefined && (await lacksDirectory(target, directory)),
@@ -200,6 +210,11 @@ async function surveyNode(target: EngineAddress, nodeId: string, project: Compos
   return {
     containers,
     missingPaths,
-    volumes: Volumes.map(({ Name, Status }) => ({ name: Name, nodeId, movedTo: Status.movedTo })),
+    volumes: Volumes.map(({ Name, Driver, Options, Status }) => ({
+      name: Name,
+      nodeId,
+      movedTo: Status.movedTo,
+      hasOptions: Driver !== "local" || Object.keys(Options).length > 0,
+    })),
   };
 }

@@ -5,6 +5,7 @@ import type { EngineAddress } from "../../base/engine-client.ts";
 import { type ConsoleRoute, pageJson, consoleRoute } from "../routes.ts";
 import { findDockerCli, runStackDeploy } from "./cli.ts";
 import { compareStack, differingPaths, loadStack } from "./compare.ts";
+import { checkStackData } from "./data-warnings.ts";
 import { forwardTo, listenerOf } from "./endpoint.ts";
 import { stackFileOf } from "./export.ts";
 import type { StackComparison, StackExport } from "../types.ts";
@@ -51,14 +52,19 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
     }),
     uploadRoute("compare", async ({ body, params: { name = "" }, signal }) => {
       const upload = parseUpload(body);
-      return pageJson(await compareStack(target, ...(await prepare(name)), upload, signal));
+      const comparison = await compareStack(target, ...(await prepare(name)), upload, signal);
+      await checkStackData(target, comparison);
+      return pageJson(comparison);
     }),
     uploadRoute("deploy", async ({ body, params: { name = "" }, signal, user }) => {
       const upload = parseUpload(body);
       const [cli, stack] = await prepare(name);
       // The CLI stops at the first error, which would leave the stack half deployed. A preview finds most errors first.
-      const { services } = await compareStack(target, cli, stack, upload, signal);
-      const change = services.flatMap((service) => (service.changed || service.plan ? service.name : [])).join(", ");
+      const comparison = await compareStack(target, cli, stack, upload, signal);
+      await checkStackData(target, comparison);
+      const change = comparison.services
+        .flatMap((service) => (service.changed || service.plan ? service.name : []))
+        .join(", ");
       const audit = { type: "stack", action: "deploy", id: name, name } as const;
       try {
         // Without the request's signal: closing the page must not leave the stack half deployed.

@@ -250,6 +250,7 @@ export class FakeSwarm {
     unpinnedData: () => [],
     pins: () => [],
     writerWarnings: () => [],
+    scalingWait: () => undefined,
     previewVolumeMove: () => ({ sourceNodeId: "", volumes: [], restarts: [], refusals: [], warnings: [] }),
     createVolumeMove: async () => {},
     repinSlot: async () => {},

@@ -43,11 +43,12 @@ interface Circumstances {
   readonly isRemote?: boolean;
   readonly imageVolumes?: string[];
   readonly leftOver?: string[];
+  readonly disabledServices?: string[];
 }
 
 function translate(
   services: object,
-  { swarm, top, ignore, isRemote = false, imageVolumes = [], leftOver = [] }: Circumstances = {},
+  { swarm, top, ignore, isRemote = false, imageVolumes = [], leftOver = [], disabledServices = [] }: Circumstances = {},
 ) {
   const findings = new DeployFindings(ignore);
   const volumes = { data: { name: "shop_data" }, logs: { name: "shop_logs" } };
@@ -58,6 +59,7 @@ function translate(
     directory: "/shop",
     variables: {},
     isRemote,
+    disabledServices,
     swarm: { ...unknownSwarm, nodeId: HERE, nodes, ...swarm },
     images: new Map(Object.keys(services).map((name) => [name, image])),
     fileAt: (path: string) => files.get(path),
@@ -353,26 +355,170 @@ test("small read-only files of the project travel, and other paths keep the serv
   );
 });
 
-test("services that share volumes share a node, and never leave the data behind", () => {
-  const app = { volumes: [volume("data")] };
-  const pair = translate({ app, twin: app, reader: { volumes: [volume("data", true)] } }).services;
-  assert.equal(pair.twin.deploy.labels["skein.placement.writers"], "multiple");
-  assert.deepEqual(pair.reader.deploy.labels, {
-    "skein.compose.node": HERE,
-    "skein.placement.stay": "true",
-    "skein.replica.volumes": "shared",
+/** The labels and constraints of each service, without those that all of them get. */
+function ties(services: object, circumstances?: Circumstances) {
+  const translated: Record<string, { deploy?: { labels?: object; placement?: { constraints?: string[] } } }> =
+    translate(services, circumstances).services;
+  return Object.values(translated).map(({ deploy }) => {
+    const labels = Object.entries(deploy?.labels ?? {}).filter(([key]) => !/\.(?:node|stay)$/.test(key));
+    return [...labels.map(([key, value]) => `${key}=${value}`).sort(), ...(deploy?.placement?.constraints ?? [])].join(
+      " ",
+    );
   });
-  assert.equal(pair.app.deploy.placement, undefined);
+}
 
+const SHARED = "skein.replica.volumes=shared";
+const withOptions = {
+  volumes: { data: { name: "shop_data", driver_opts: { o: "size=1g" } }, logs: { name: "shop_logs" } },
+};
+
+test("services that share plain volumes declare each other, and get no constraint", () => {
+  const app = { volumes: [volume("data")] };
   const swarm = { volumeNodes: new Map([["shop_data", [THERE]]]) };
-  const chain = { app, both: { volumes: [volume("data"), volume("logs")] }, last: { volumes: [volume("logs")] } };
-  assert.deepEqual(translate(chain, { swarm }).services.last.deploy.placement.constraints, [`node.id==${THERE}`]);
-  assert.deepEqual(translateApp({ ...app, scale: 2 }, { swarm }).deploy.placement.constraints, [`node.id==${THERE}`]);
-  const unequal = { both: chain.both, last: chain.last };
-  assert.deepEqual(translate(unequal, { swarm }).services.last.deploy.placement.constraints, [`node.id==${THERE}`]);
+  const site = {
+    web: { ...app, scale: 2 },
+    shop_twin: app,
+    both: { volumes: [volume("data"), volume("logs")], deploy: { placement: { constraints: ["node.role==worker"] } } },
+    reader: { volumes: [volume("logs", true)] },
+    alone: { volumes: [{ type: "volume", target: "/own" }] },
+    backup: { ...app, deploy: { labels: { "skein.volume.access": "live" } } },
+  };
+  assert.deepEqual(ties(site, { swarm }), [
+    `${SHARED} skein.volume.peers=both,reader,shop/shop_twin`,
+    `${SHARED} skein.volume.peers=both,reader,web`,
+    "skein.volume.peers=reader,shop/shop_twin,web node.role==worker",
+    `${SHARED} skein.volume.peers=both,shop/shop_twin,web`,
+    SHARED,
+    "skein.volume.access=live",
+  ]);
+  const { services, problems, notes } = translate(site, { swarm });
+  assert.deepEqual([services.reader.deploy.labels["skein.placement.stay"], problems], ["true", ""]);
+  assert.doesNotMatch(notes, /separate copies/);
+
+  const apart = { volumeNodes: new Map([...swarm.volumeNodes, ["shop_logs", [HERE]]]) };
+  const chain = { app, both: { volumes: [volume("data"), volume("logs")] } };
+  assert.match(translate(chain, { swarm: apart }).problems, /data on there, here; .*skein service move/);
+});
+
+test("a written path makes peers, and a socket or a path that is only read does not", () => {
+  const peers = (first: object, second: object) =>
+    translate({ app: { volumes: [first] }, other: { volumes: [second] } }).services.app.deploy.labels[
+      "skein.volume.peers"
+    ];
+  assert.equal(peers(bind("/srv"), bind("/srv", false)), "other");
+  assert.equal(peers(bind("/srv"), bind("/srv")), undefined);
+  for (const path of ["/run/docker.sock", "/dev/null"])
+    assert.equal(peers(bind(path, false), bind(path, false)), undefined);
+});
+
+test("a deployed service of another profile stays a peer, and one that has left the file is none", () => {
+  const TaskTemplate = { ContainerSpec: { Mounts: [{ Type: "volume", Source: "shop_data" }] } };
+  const deployed = running({}, { Name: "shop_tool", TaskTemplate });
+  const file = { app: { volumes: [volume("data")] } };
+  assert.deepEqual(ties(file, { ...deployed, disabledServices: ["shop_tool"] }), [`${SHARED} skein.volume.peers=tool`]);
+  assert.deepEqual(ties(file, deployed), [SHARED]);
+});
+
+test("storage that pins cannot follow still ties its users to a node", () => {
+  const app = { volumes: [volume("data")] };
+  const swarm = { volumeNodes: new Map([["shop_data", [THERE]]]) };
+  const nodesOf = (services: object, circumstances?: Circumstances) =>
+    ties(services, circumstances).map((text) => /node\.\w+==(\w+)/.exec(text)?.[1]);
+  const top = withOptions;
+  assert.deepEqual(nodesOf({ app: { ...app, scale: 2 } }, { swarm, top }), [THERE]);
+  const both = { volumes: [volume("data"), volume("logs")] };
+  assert.deepEqual(nodesOf({ app, both }, { swarm, top }), [THERE, THERE]);
+  assert.deepEqual(nodesOf({ both, last: { volumes: [volume("logs")] } }, { swarm, top }), [undefined, undefined]);
   const anchored = { app, backup: { volumes: [volume("data"), bind("/srv")] } };
-  assert.deepEqual(translate(anchored).services.app.deploy.placement.constraints, [`node.id==${HERE}`]);
+  assert.deepEqual(nodesOf(anchored), [HERE, HERE]);
   assert.match(translate(anchored, { swarm }).problems, /paths of here, but the volume shop_data is on there/);
+  const agent = { ...app, deploy: { mode: "global", placement: { constraints: ["node.hostname==there"] } } };
+  assert.deepEqual(nodesOf({ app, agent }), ["there", "there"]);
+});
+
+test("earlier constraints and labels are dropped, and replicas that are spread do not begin to share", () => {
+  const app = { volumes: [volume("data")], scale: 2 };
+  const deployed = (labels: object, Constraints: string[], holders: string[]) => ({
+    swarm: {
+      ...running(
+        { "skein.compose.node": HERE, ...labels },
+        { Mode: { Replicated: { Replicas: 2 } }, TaskTemplate: { Placement: { Constraints } } },
+      ).swarm,
+      volumeNodes: new Map([["shop_data", holders]]),
+    },
+  });
+  for (const labels of [{}, { "skein.replica.volumes": "shared", "skein.placement.writers": "multiple" }])
+    assert.deepEqual(ties({ app }, deployed(labels, [`node.id==${THERE}`], [THERE])), [SHARED]);
+  const spread = deployed({ "skein.replica.volumes": "separate" }, [], [HERE, THERE]);
+  const placed = { ...app, deploy: { placement: { constraints: ["node.role==worker"] } } };
+  assert.deepEqual([ties({ app }, spread), ties({ placed }, spread)], [[""], ["node.role==worker"]]);
+  const cluster = { app: { ...app, deploy: { labels: { "skein.replica.volumes": "separate" } } } };
+  assert.deepEqual([ties(cluster, spread), translate(cluster, spread).notes], [["skein.replica.volumes=separate"], ""]);
+});
+
+test("until all managers are upgraded, a project with volumes or shared paths is refused", () => {
+  const traits = { labels: {}, engineLabels: {}, platform: { os: "linux", architecture: "x86_64" } };
+  const withRole = (role: string) =>
+    nodes.map((node) => ({ ...node, isOutdated: node.id === THERE, traits: { ...traits, role } }));
+  const swarm = { pinnedVolumes: undefined, nodes: withRole("manager") };
+  const writer = { volumes: [bind("/srv", false)] };
+  const app = { volumes: [volume("data")] };
+  for (const [services, imageVolumes] of [
+    [{ app }, []],
+    [{ app: {} }, ["/data"]],
+    [{ writer, other: writer }, []],
+  ] as const)
+    assert.match(translate(services, { swarm, imageVolumes: [...imageVolumes] }).problems, /upgrade Skein on there,/);
+  assert.match(translate({ app }, { swarm: { ...swarm, nodes: withRole("worker") } }).problems, /still migrating/);
+  assert.equal(translate({ writer, app: {} }, { swarm }).problems, "");
+});
+
+test("an image's volume below a pinned one is derived only if it exists, or if its node would not keep the files", () => {
+  const target = "/data/db";
+  const derived = "shop_app_data-db";
+  const hasOwn = (circumstances: Circumstances = {}, app: object = {}, others = {}) =>
+    translate(
+      { app: { volumes: [volume("data")], ...app }, ...others },
+      { imageVolumes: [target], ...circumstances },
+    ).services.app.volumes.some((mount: { source?: string }) => mount.source?.startsWith(derived));
+  const [key = ""] = Object.keys(translate({ app: {} }, { imageVolumes: [target] }).volumes);
+  const deployed = (...Mounts: object[]) =>
+    running({ "skein.compose.node": HERE }, { TaskTemplate: { ContainerSpec: { Mounts } } });
+  const outer = { Type: "volume", Source: "shop_data", Target: "/data" };
+  const unpinned = { deploy: { labels: { "skein.placement.stay": "false" } } };
+  const mixed = nodes.map((node) => ({ ...node, isOutdated: node.id === THERE }));
+  const heldBy = (id: string) => ({ swarm: { nodes: mixed, volumeNodes: new Map([["shop_data", [id]]]) } });
+
+  assert.ok(!hasOwn());
+  assert.ok(!hasOwn(heldBy(HERE)));
+  assert.ok(!hasOwn(deployed(outer), unpinned));
+  assert.ok(!hasOwn({ swarm: { pinnedVolumes: ["shop_data"] } }, unpinned));
+  assert.ok(!hasOwn({}, unpinned, { writer: { volumes: [volume("data")] } }));
+  assert.ok(!hasOwn({}, { deploy: { labels: { "skein.volume.access": "live" } } }));
+
+  const volumes = new Map([[target, "0abc".repeat(16)]]);
+  const containers = [{ name: "c", nodeId: HERE, service: "app", replica: 1, hostname: "", volumes } as never];
+  const { adoptions } = translate({ app: {} }, { imageVolumes: [target], swarm: { containers } }).stack;
+  for (const swarm of [
+    { containers },
+    { adoptedVolumes: adoptions },
+    { volumeNodes: new Map([[key, [THERE]]]) },
+    { pinnedVolumes: ["shop_data", key] },
+    { nodes: mixed },
+  ])
+    assert.ok(hasOwn({ swarm }), Object.keys(swarm).join());
+  assert.ok(hasOwn(heldBy(THERE)));
+  assert.ok(hasOwn(deployed(outer, { Type: "volume", Source: key, Target: target })));
+  assert.ok(hasOwn({ top: { volumes: { data: { name: "shop_data", driver_opts: { type: "nfs" } } } } }));
+  for (const app of [
+    unpinned,
+    { deploy: { mode: "global" } },
+    { volumes: [{ ...volume("data"), target: "/dat" }] },
+    { volumes: [{ ...bind("/srv", false), target: "/data" }] },
+    { volumes: [{ ...volume("data"), target: "/" }], tmpfs: ["/data"] },
+    { volumes: [volume("data"), { type: "volume", target }] },
+  ])
+    assert.ok(hasOwn({}, app), JSON.stringify(app));
 });
 
 test("a spec says which volumes further replicas share, unless that would change a deployed service", () => {
@@ -394,7 +540,7 @@ test("a spec says which volumes further replicas share, unless that would change
   assert.deepEqual(sharing({}, deployed(ANONYMOUS)), [undefined, ANONYMOUS]);
   assert.deepEqual(sharing({ scale: 2 }, deployed(ANONYMOUS)), declared);
   for (const placement of [{ constraints: ["node.platform.arch==x86_64"] }, { max_replicas_per_node: 1 }])
-    assert.deepEqual(sharing({ deploy: { placement } }), ["separate", perSlot(ANONYMOUS)]);
+    assert.deepEqual(sharing({ deploy: { placement } }), [undefined, perSlot(ANONYMOUS)]);
   for (const deploy of [
     { mode: "global" },
     { mode: "replicated-job" },
@@ -406,7 +552,8 @@ test("a spec says which volumes further replicas share, unless that would change
 test("a single replica's anonymous volume decides the node of the services that it shares another with", () => {
   const app = { volumes: [volume("logs")] };
   const swarm = { volumeNodes: new Map([[ANONYMOUS, [THERE]]]) };
-  const { services } = translate({ app, other: app }, { swarm, imageVolumes: ["/data"] });
+  const top = { volumes: { logs: { name: "shop_logs", driver_opts: { type: "tmpfs" } } } };
+  const { services } = translate({ app, other: app }, { swarm, top, imageVolumes: ["/data"] });
   assert.deepEqual(services.other.deploy.placement.constraints, [`node.id==${THERE}`]);
 });
 
@@ -434,20 +581,6 @@ test("only a replaced or stopped service that waits for a job, and writes to its
   for (const mount of [volume("data", true), volume("logs")]) assert.ok(!stops({ mount }));
 });
 
-test("a twin's tasks overlap on its private volume only if the file allows several writers", () => {
-  const orders = (labels: object) => {
-    const config = { order: "start-first" };
-    const twin = { volumes: [volume("logs")], deploy: { labels, update_config: config, rollback_config: config } };
-    const { services } = translate({ app: { ...twin, volumes: [volume("data"), volume("logs")] }, twin });
-    return [services.app, services.twin].flatMap(({ deploy }) => [
-      deploy.update_config.order,
-      deploy.rollback_config.order,
-    ]);
-  };
-  assert.deepEqual(orders({}), ["stop-first", "stop-first", "start-first", "start-first"]);
-  assert.deepEqual(orders({ "skein.placement.writers": "multiple" }), Array(4).fill("start-first"));
-});
-
 test("new services that reserve more memory than their only node has are refused", () => {
   const swarm = { nodes: nodes.map((node) => ({ ...node, memoryBytes: 100 * 2 ** 20 })) };
   const problems = (mebibytes: number, volumes: object[]) => {
@@ -465,7 +598,7 @@ test("separate copies of a volume are named, with a remedy that is not a move", 
   const swarm = { ...running({ "skein.compose.node": HERE }).swarm, volumeNodes };
   const advice = /separate copies of shop_data on here, there.*skein service release/;
   assert.match(translate({ app }, { swarm }).notes, advice);
-  const { problems } = translate({ app: { ...app, scale: 3 } }, { swarm });
+  const { problems } = translate({ app: { ...app, scale: 3 } }, { swarm, top: withOptions });
   assert.match(problems, advice);
   assert.doesNotMatch(problems, /service move/);
 });
@@ -536,12 +669,13 @@ test("ports in use, missing external objects and unusable contents are problems"
   assert.match(problems, /is empty.*already publishes 80.*no network shared.*swarm's configs.*the volume shared/s);
 });
 
-test("an external volume on one node keeps its users there, even if it shows no files", () => {
+test("an external volume with options on one node keeps its users there, and a plain one does not", () => {
   const top = { volumes: { data: { name: "share", external: true } } };
   const app = { volumes: [volume("data")] };
-  const constraints = (holders: string[], { swarm }: Circumstances = {}) =>
-    translateApp(app, { top, swarm: { ...swarm, volumeNodes: new Map([["share", holders]]) } }).deploy.placement
-      ?.constraints;
+  const reported = (hasOptions: boolean) => new Map([["share", hasOptions]]);
+  const constraints = (holders: string[], { swarm }: Circumstances = {}, hasOptions = reported(true)) =>
+    translateApp(app, { top, swarm: { ...swarm, hasOptions, volumeNodes: new Map([["share", holders]]) } }).deploy
+      .placement?.constraints;
   const deployed = (Constraints: string[]) =>
     running(
       { "skein.compose.node": HERE },
@@ -552,16 +686,21 @@ test("an external volume on one node keeps its users there, even if it shows no 
   assert.deepEqual(constraints([THERE], deployed(there)), there);
   assert.equal(constraints([THERE], deployed([])), undefined);
   assert.equal(constraints([HERE, THERE]), undefined);
+  for (const earlier of [{}, deployed(there)]) assert.equal(constraints([THERE], earlier, reported(false)), undefined);
+  // The volume's node is down.
+  assert.deepEqual(constraints([THERE], deployed(there), new Map()), there);
+  assert.equal(constraints([THERE], deployed([]), new Map()), undefined);
   const spread = { ...app, deploy: { placement: { max_replicas_per_node: 1 } } };
   assert.match(
-    translate({ spread }, { top, swarm: { volumeNodes: new Map([["share", [THERE]]]) } }).notes,
+    translate({ spread }, { top, swarm: { hasOptions: reported(true), volumeNodes: new Map([["share", [THERE]]]) } })
+      .notes,
     /warning: share was found on there/,
   );
 });
 
-test("new shared volumes avoid a drained manager", () => {
+test("new shared volumes with options avoid a drained manager", () => {
   const swarm = { nodes: nodes.map((node) => ({ ...node, acceptsTasks: node.id !== HERE })) };
-  const { deploy } = translateApp({ volumes: [volume("data")], scale: 2 }, { swarm });
+  const { deploy } = translateApp({ volumes: [volume("data")], scale: 2 }, { swarm, top: withOptions });
   assert.deepEqual(deploy.placement.constraints, [`node.id==${THERE}`]);
 });
 

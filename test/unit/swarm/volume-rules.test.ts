@@ -2,8 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Service, ServiceSchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { volumePerSlot } from "../../../src/cli/deploy/translate/replica-volumes.ts";
 import { recordVolumesWithOptions } from "../../../src/swarm/manager/data/pins/changes.ts";
 import { endDeletedVolume } from "../../../src/swarm/manager/data/pins/deleted-volumes.ts";
 import { pinnedBy } from "../../../src/swarm/manager/data/pins/pinned.ts";
@@ -297,4 +298,28 @@ test("a deploy writes as much with 5,000 pins as with 50", async (t) => {
     return bytes;
   };
   assert.ok((await written(5_000)) < 1.1 * (await written(50)));
+});
+
+test("a client can ask beforehand whether further replicas would wait, also for a removed service", async (t) => {
+  const world = await swarm(t);
+  const wouldWait = ({ id, spec }: Service) => {
+    const scaled = { ...spec, mode: { case: "replicated", value: { replicas: 2n } } } as ServiceSpec;
+    return world.control.scalingWait({ ...(world.control.service(id) ?? create(ServiceSchema)), spec: scaled });
+  };
+  const adopted = volume(volumePerSlot("derived", [[1, "0abc".repeat(16)]]));
+  assert.equal(wouldWait(await world.deploy({ name: "cache", mounts: [adopted] })), undefined);
+  const bySlot = await world.deploy({
+    name: "member",
+    mounts: [volume("own-{{.Task.Slot}}"), { ...adopted, target: "/more" }],
+  });
+  assert.equal(wouldWait(bySlot), undefined);
+
+  const db = await world.deploy();
+  assert.match(wouldWait(db) ?? "", /volumes=separate.*writers=multiple/);
+  await remove(world, db);
+  assert.match(wouldWait(db) ?? "", /only one replica on volume data/);
+  const again = await world.deploy();
+  await world.control.pinService(again.id, true);
+  await remove(world, again);
+  assert.equal(wouldWait(again), undefined);
 });

@@ -100,6 +100,12 @@ export const choosesItsNodes = ({ source: { deploy } }: ServiceDraft): boolean =
 export const isBackupJob = ({ source }: ServiceDraft): boolean =>
   (source.deploy.labels["skein.volume.access"] ?? "none") !== "none";
 
+/** Whether the managers pin the service to its volumes. */
+export const staysWithData = (service: ServiceDraft): boolean =>
+  !service.source.deploy.mode.startsWith("global") &&
+  service.source.deploy.labels["skein.placement.stay"] !== "false" &&
+  !isBackupJob(service);
+
 export const mustComplete = ({ name }: ServiceDraft, { services }: StackDraft): boolean =>
   services.some(({ source }) => source.depends_on[name]?.condition === "service_completed_successfully");
 

@@ -85,6 +85,8 @@ export interface SurveyedNode {
   readonly acceptsTasks: boolean;
   readonly memoryBytes?: number;
   readonly runsDocker?: boolean;
+  /** Whether it runs Docker, or a version of Skein that does not pin volumes by default. */
+  readonly isOutdated?: boolean;
   /** What else constraints can refer to. */
   readonly traits?: {
     readonly role: string;
@@ -108,6 +110,10 @@ export interface SwarmSurvey {
   readonly containers: readonly ComposeContainer[];
   /** For each volume, the IDs of the nodes on which services use it or, if none does, of the nodes that have it. */
   readonly volumeNodes: ReadonlyMap<string, readonly string[]>;
+  /** For each volume that a node has listed, whether any node has it with options or with another driver. */
+  readonly hasOptions?: ReadonlyMap<string, boolean>;
+  /** The volumes with a pin, also of removed services. Absent until the managers pin volumes by default. */
+  readonly pinnedVolumes?: readonly string[] | undefined;
   /** The anonymous volumes that earlier deploys took over from Compose, keyed by the name of the recording config. */
   readonly adoptedVolumes: ReadonlyMap<string, string>;
   /** The mounted paths that nodes usually have, such as `/etc/timezone`, but that one of them lacks. */
@@ -159,6 +165,8 @@ export interface TranslationInputs {
   readonly swarm: SwarmSurvey;
   /** The images, keyed by the services' names in the Compose file. */
   readonly images: ReadonlyMap<string, ServiceImage>;
+  /** The file's deployed services whose profiles this deploy does not enable. */
+  readonly disabledServices?: readonly string[];
   /** The deployed services whose tasks this deploy replaces even without new defaults. */
   readonly replacedAnyway?: ReadonlySet<string>;
   readonly fileAt: (path: string) => ClientFile | undefined;

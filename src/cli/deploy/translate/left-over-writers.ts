@@ -8,6 +8,7 @@ import { type Labels, labelValue } from "../../../base/labels/values.ts";
 import { isSocketMount, type StackDraft } from "./draft.ts";
 import type { DeployedService } from "./inputs.ts";
 import { firstReplicaVolume } from "./replica-volumes.ts";
+import { mountedSource } from "./volume-groups.ts";
 
 type Spec = DeployedService["Spec"];
 
@@ -27,10 +28,8 @@ const writesTo = (spec: Spec, key: string): boolean =>
       !ReadOnly && mountKey(Type, Source, Target, VolumeOptions.Subpath) === key,
   );
 
-export function checkLeftOverWriters(
-  { services, swarm, objects, findings }: StackDraft,
-  leftOver: readonly string[],
-): void {
+export function checkLeftOverWriters(stack: StackDraft, leftOver: readonly string[]): void {
+  const { services, swarm, findings } = stack;
   const others = swarm.services
     .map(({ Spec }) => Spec)
     .filter(({ Name, Labels }) => leftOver.includes(Name) && !allowsOtherWriters(Labels));
@@ -39,8 +38,8 @@ export function checkLeftOverWriters(
     const isPinned = labelValue(labels, "skein.placement.stay") === "true";
     if (!isPinned || allowsOtherWriters(labels) || service.replicas === 0) continue;
     for (const mount of service.storage) {
-      const source = mount.type === "volume" ? objects.volumes[mount.source]?.name : mount.source;
-      if (typeof source !== "string" || !mount.isWritable || isSocketMount(mount)) continue;
+      const source = mountedSource(mount, stack);
+      if (!source || !mount.isWritable || isSocketMount(mount)) continue;
       // Such a template gives each service its own storage.
       if (/\{\{[^}]*\.(?:Service\.|Task\.(?:ID|Name))/.test(source)) continue;
       const subpath = service.source.volumes.find(({ target }) => target === mount.target)?.volume.subpath ?? "";

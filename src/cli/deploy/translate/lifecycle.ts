@@ -39,7 +39,7 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
   const names = [...prerequisites(service, policy?.condition === "none", stack)]
     .map((name) => stackServiceKey(stack.project, name))
     .sort();
-  const entries = names.map((name) => afterEntry(name, stack));
+  const entries = names.map((name) => serviceListEntry(name, stack));
   if (entries.length > 0) service.labels["skein.after"] = entries.join(",");
 
   if (getsDefaults && !runsOnce && !source.deploy.mode.endsWith("-job") && canOverlap(service)) {
@@ -49,8 +49,8 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
   }
 }
 
-/** `skein.after` would take a name that begins with the stack's prefix as a full name, so qualify it as STACK/NAME. */
-const afterEntry = (name: string, { project }: StackDraft): string =>
+/** A label's list of services would take a name that begins with the stack's prefix as a full name, so qualify it as STACK/NAME. */
+export const serviceListEntry = (name: string, { project }: StackDraft): string =>
   name.startsWith(`${project.name}_`) ? `${project.name}/${name}` : name;
 
 function restartPolicy(service: ServiceDraft, runsOnce: boolean, { findings }: StackDraft): StackFields | undefined {
@@ -106,7 +106,7 @@ function mustFillVolumeFirst(dependency: ServiceDraft, service: ServiceDraft, st
     );
   const alreadyWaits = service.existing?.Labels["skein.after"]
     ?.split(",")
-    .includes(afterEntry(stackServiceKey(stack.project, dependency.name), stack));
+    .includes(serviceListEntry(stackServiceKey(stack.project, dependency.name), stack));
   return filledBy(service).some(
     (name) => filledBy(dependency).includes(name) && (alreadyWaits || !stack.swarm.volumeNodes.has(name)),
   );

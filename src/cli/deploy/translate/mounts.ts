@@ -12,6 +12,7 @@ import {
   type StackFields,
 } from "./draft.ts";
 import { type ComposeContainer, deployedState, surveyedNodeName } from "./inputs.ts";
+import { isInPinnedVolume, volumeExists } from "./nested-volumes.ts";
 import { allowedNodeIds } from "./nodes.ts";
 import { bindDevice, usePath } from "./paths.ts";
 import { type ComposeMount, volumeAt } from "./project.ts";
@@ -64,8 +65,21 @@ export function translateMounts(service: ServiceDraft, stack: StackDraft): void 
   const imageVolumes =
     image.config?.volumes ?? existingMounts(service).flatMap(({ Type, Target }) => (Type === "volume" ? Target : []));
   for (const target of new Set(imageVolumes.map(cleanPath).sort())) {
-    if (!targets.has(target)) translateMount(volumeAt(target), service, stack);
+    if (targets.has(target)) continue;
+    if (hasOwnVolume(target, service, stack) || !isInPinnedVolume(target, service, stack))
+      translateMount(volumeAt(target), service, stack);
   }
+}
+
+/** Whether Compose or an earlier deploy has given the path a volume, which may have data. */
+function hasOwnVolume(target: string, service: ServiceDraft, stack: StackDraft): boolean {
+  const key = derivedName(stack.project.name, service.name, target);
+  return (
+    existingMounts(service).some(({ Type, Target }) => Type === "volume" && cleanPath(Target) === target) ||
+    reportedVolumes(service.name, target, stack).length > 0 ||
+    stack.swarm.adoptedVolumes.has(derivedName(ADOPTION_PREFIX, key)) ||
+    volumeExists(key, stack)
+  );
 }
 
 function extendMount(service: ServiceDraft, target: string, fields: StackFields): void {

@@ -1,8 +1,7 @@
 /**
- * Adds the pins and constraints that keep services on the nodes of their data. A project needs them because it was
- * written for a single host, where all containers see the same volumes and paths.
+ * Keeps services on the nodes of their data. A project was written for a single host, where all containers see the same
+ * volumes and paths. Pins do that for plain volumes, and allow a move. Other storage may need a constraint.
  */
-import { splitReference } from "../../../base/image-reference.ts";
 import { networkFileSystems } from "../../../base/storage/network-file-systems.ts";
 import {
   choosesItsNodes,
@@ -12,10 +11,11 @@ import {
   isSocketMount,
   type ServiceDraft,
   type StackDraft,
-  writtenData,
+  staysWithData,
 } from "./draft.ts";
 import { DEPLOY_NODE_LABEL, type SwarmSurvey, surveyedNodeName } from "./inputs.ts";
 import { declaresSharing, firstReplicaVolume, SHARING_LABEL } from "./replica-volumes.ts";
+import { declarePeers, groupsBySource, PEERS_LABEL } from "./volume-groups.ts";
 
 /** Nodes report their architecture as `uname` does. */
 const nodeArchitectures: Readonly<Record<string, string>> = { amd64: "x86_64", arm64: "aarch64" };
@@ -29,15 +29,53 @@ export function translatePlacement(stack: StackDraft): void {
         mount.type === "volume" ||
         (mount.isWritable && !isSocketMount(mount) && (wasPinned || !isCommonPath(mount.source))),
     );
-    if (!hasData || !canPin(service)) continue;
-    service.labels["skein.placement.stay"] = "true";
-    allowTwins(service, stack);
+    if (hasData && canPin(service)) service.labels["skein.placement.stay"] = "true";
   }
-  for (const group of volumeGroups(stack)) placeGroup(group, stack);
+  declarePeers(stack);
+  requireUpgradedManagers(stack);
+  const placed = stack.services.filter((service) => !isBackupJob(service));
+  for (const group of groupsBySource(placed, (service) => localVolumes(service, stack))) placeGroup(group, stack);
   for (const service of stack.services) {
     warnOfAnyHost(service, stack);
     constrainPlatform(service, stack);
+    shareWithReplicas(service, stack);
   }
+}
+
+/** Earlier managers keep a group together only by the constraints and labels that this translation no longer adds. */
+function requireUpgradedManagers({ project, services, swarm, findings }: StackDraft): void {
+  const isConcerned = ({ getsDefaults, storage, labels }: ServiceDraft) =>
+    getsDefaults && (PEERS_LABEL in labels || storage.some(({ type }) => type === "volume"));
+  if (swarm.pinnedVolumes || !services.some(isConcerned)) return;
+  const names = swarm.nodes.flatMap(({ name, isOutdated, traits }) =>
+    isOutdated && traits?.role === "manager" ? name : [],
+  );
+  findings.fail(
+    `project ${project.name}`,
+    "its volumes and shared paths need every manager to have this version of Skein; " +
+      (names.length > 0
+        ? `upgrade Skein on ${names.join(", ")}, or deploy with the skein command of that version`
+        : "the managers are still migrating their records, so deploy again in a moment"),
+  );
+}
+
+/**
+ * Makes further replicas join the first one's volumes, as under Compose. Replicas that the file places, or that are
+ * spread already, may be the members of a cluster, so they must not become writers of one volume.
+ */
+function shareWithReplicas(service: ServiceDraft, stack: StackDraft): void {
+  const { source, storage, existing } = service;
+  if (!canPin(service) || !declaresSharing(service) || !storage.some(({ type }) => type === "volume")) return;
+  const isPlacedByFile =
+    Object.keys(source.deploy.placement.raw).length > 0 ||
+    stack.services.some((other) =>
+      other.source.deploy.placement.constraints.some((own) => service.constraints.includes(own)),
+    );
+  const isSpread =
+    existing &&
+    existing.Labels[SHARING_LABEL] !== "shared" &&
+    localVolumes(service, stack).some((name) => separateCopies(name, stack));
+  if (!isPlacedByFile && !isSpread) service.labels[SHARING_LABEL] = "shared";
 }
 
 /** Warns of settings that mean one particular host under Compose. A constraint would cost the service its failover. */
@@ -56,76 +94,31 @@ function warnOfAnyHost(service: ServiceDraft, { swarm, findings }: StackDraft): 
   );
 }
 
-/**
- * Lets twins run together. The label would also let a service's old and new task overlap, so a service that has data of
- * its own is given the stop-first order that its pin no longer enforces.
- */
-function allowTwins(service: ServiceDraft, { services, findings }: StackDraft): void {
-  const twins = services.filter((sibling) => sibling !== service && areTwins(service, sibling));
-  if (twins.length === 0) return;
-  service.labels["skein.placement.writers"] = "multiple";
-  const { deploy } = service.source;
-  if ("skein.placement.writers" in deploy.labels || deploy.labels["skein.placement.stay"] === "false") return;
-  const shared = twins.flatMap(writtenData).map(({ source }) => source);
-  const own = writtenData(service).find(({ source }) => !shared.includes(source));
-  for (const key of ["update_config", "rollback_config"] as const) {
-    if (!own || deploy[key]?.order !== "start-first") continue;
-    service.deploy[key] = { ...deploy[key], order: "stop-first" };
-    findings.note(
-      service.place,
-      `is replaced stop-first, because it writes to ${own.target}; ` +
-        "if several writers are safe, set skein.placement.writers=multiple under deploy.labels",
-    );
-  }
-}
-
 const canPin = (service: ServiceDraft): boolean =>
   service.getsDefaults && !service.source.deploy.mode.startsWith("global") && !isBackupJob(service);
-
-/**
- * Whether two services run the same program on the same writable mount. Unless multiple writers are allowed, the
- * managers would take one for a renamed copy of the other, and make it wait.
- */
-function areTwins(first: ServiceDraft, second: ServiceDraft): boolean {
-  const program = ({ image, source }: ServiceDraft) =>
-    JSON.stringify([splitReference(image.reference).repository, source.entrypoint, source.command, source.environment]);
-  const sharesMount = first.storage.some(
-    ({ isWritable, source, target }) =>
-      isWritable &&
-      second.storage.some((mount) => mount.isWritable && mount.source === source && mount.target === target),
-  );
-  return sharesMount && program(first) === program(second);
-}
 
 /** The names of the volumes that all of a service's replicas share, and that exist on one node only. */
 function localVolumes(service: ServiceDraft, { project, objects }: StackDraft): string[] {
   return service.storage.flatMap(({ type, source }) => {
     const declared = type === "volume" && objects.volumes[source]?.name;
     if (typeof declared !== "string") return [];
-    const name = service.replicas <= 1 && declaresSharing(service) ? firstReplicaVolume(declared) : declared;
+    const name = service.replicas <= 1 ? firstReplicaVolume(declared) : declared;
     const volume = project.volumes[source];
     const isLocal = (volume?.driver || "local") === "local" && !networkFileSystems.test(volume?.driver_opts.type ?? "");
     return isLocal && !name.includes("{{") ? name : [];
   });
 }
 
-/** Groups the services that share volumes, directly or through others. */
-function volumeGroups(stack: StackDraft): ServiceDraft[][] {
-  const remaining = new Map(
-    stack.services.filter((service) => !isBackupJob(service)).map((service) => [service, localVolumes(service, stack)]),
+/** Whether a local volume has no options. Only the nodes know that of an external one, and its node may be down. */
+function isPlainVolume(name: string, { project, services, swarm }: StackDraft): boolean {
+  const volume = Object.values(project.volumes).find((declared) => declared.name === name);
+  if (!volume?.external) return Object.keys(volume?.driver_opts ?? {}).length === 0;
+  const isConstrained = services.some(
+    ({ existing }) =>
+      existing?.TaskTemplate.ContainerSpec.Mounts.some(({ Source }) => Source === name) &&
+      existing.TaskTemplate.Placement.Constraints.some((constraint) => constraint.startsWith("node.id==")),
   );
-  const groups: ServiceDraft[][] = [];
-  for (const first of remaining.keys()) {
-    const group = new Set([first]);
-    for (const member of group) {
-      const volumes = remaining.get(member) ?? [];
-      remaining.delete(member);
-      for (const [candidate, theirs] of remaining)
-        if (theirs.some((name) => volumes.includes(name))) group.add(candidate);
-    }
-    groups.push([...group]);
-  }
-  return groups;
+  return !(swarm.hasOptions?.get(name) ?? isConstrained);
 }
 
 /** Whether the service mounts a path of the host, as a bind mount or through a local volume's `device` option. */
@@ -154,51 +147,57 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
   }
   const volumes = [...new Set(group.flatMap((service) => localVolumes(service, stack)))];
   const anchor = movable.find((service) => usesHostPath(service, stack));
+  const plain = volumes.filter((name) => isPlainVolume(name, stack));
+  const others = volumes.filter((name) => !plain.includes(name));
+  const plainOf = (service: ServiceDraft) => localVolumes(service, stack).filter((name) => plain.includes(name));
+  const isHeldByPins = plain.length > 0 && groupsBySource(group, plainOf).length === 1;
+  const isPinnedGroup = isHeldByPins && group.every(staysWithData);
   const chosen = new Set(group.flatMap(({ source }) => source.deploy.placement.constraints));
-  constrain(...chosen);
-  for (const service of group.filter(canPin).filter(declaresSharing)) {
-    if (!service.storage.some(({ type }) => type === "volume")) continue;
-    const isPlacedByFile = chosen.size > 0 || Object.keys(service.source.deploy.placement.raw).length > 0;
-    service.labels[SHARING_LABEL] = isPlacedByFile ? "separate" : "shared";
-  }
+  // The managers choose a node that the constraints of all pinned members allow.
+  if (anchor || !isPinnedGroup) constrain(...chosen);
   if (anchor) {
     checkHomeNode(anchor, volumes, stack);
     constrain(`node.id==${anchor.homeNodeId}`);
     return;
   }
+  if (volumes.length === 0) return;
 
-  // Pins are enough if whichever task is placed first finds all the data. Unlike a constraint, they allow a move.
+  // A pin also follows a volume with options, if whichever task is placed first finds all the data.
   const sharesAll = volumes.every((name) => group.every((service) => localVolumes(service, stack).includes(name)));
   // A tmpfs volume has no data that a pin could follow.
   const sharesOnlyMemory = group.length > 1 && volumes.every((name) => isTmpfsVolume(name, stack));
-  const arePinsEnough =
+  const findsAllData =
     sharesAll && !sharesOnlyMemory && group.every(({ replicas, getsDefaults }) => replicas <= 1 && getsDefaults);
-  const hasOwnPlacement = group.some(
-    ({ source: { deploy } }) =>
-      Object.keys(deploy.placement.raw).length > 0 || deploy.labels["skein.placement.stay"] === "false",
-  );
+  const isCluster = group.some(({ source }) => source.deploy.labels[SHARING_LABEL] === "separate");
+  const hasOwnPlacement =
+    isCluster ||
+    group.some(
+      ({ source: { deploy } }) =>
+        Object.keys(deploy.placement.raw).length > 0 || deploy.labels["skein.placement.stay"] === "false",
+    );
   const namesOneNode = chosen.values().some((constraint) => /^node\.(?:id|hostname)\s*==/.test(constraint));
+  const spreads = group.some(({ source }) => source.deploy.placement.raw.max_replicas_per_node !== undefined);
+  const staysTogether = findsAllData || namesOneNode || (isPinnedGroup && group.length > 1 && !spreads);
   const sharer = group.find(canPin);
-  if (sharer && volumes.length > 0 && hasOwnPlacement && !arePinsEnough && !namesOneNode)
+  if (sharer && hasOwnPlacement && !staysTogether && !isCluster)
     findings.note(
       sharer.place,
       `warning: tasks on different nodes get separate copies of ${volumes.join(", ")}; ` +
         "to share the files, allow only one node under deploy.placement",
     );
   const [first] = movable;
-  if (!first || volumes.length === 0) return;
-  const needsItsNode = checkExternalVolumes(group, volumes, hasOwnPlacement, stack);
+  if (!first) return;
+  const needsItsNode = checkExternalVolumes(group, others, hasOwnPlacement, stack);
   if (hasOwnPlacement) return;
+  const needsConstraint = needsItsNode || !(isHeldByPins || findsAllData);
   const [copies] = sharesOnlyMemory ? [] : volumes.flatMap((name) => separateCopies(name, stack) ?? []);
-  if (arePinsEnough && !needsItsNode) {
-    if (copies && first.existing) findings.note(first.place, `warning: ${copies}`);
-    return;
-  }
   const dataNodes = [...new Set(volumes.flatMap((name) => swarm.volumeNodes.get(name) ?? []))];
-  if (dataNodes.length <= 1 || sharesOnlyMemory)
-    constrain(`node.id==${dataNodes.sort()[0] ?? nodeForNewVolumes(swarm)}`);
-  else if (copies) findings.fail(first.place, `the users of a volume must share a node, but ${copies}`);
-  else {
+  if (dataNodes.length <= 1 || sharesOnlyMemory) {
+    if (needsConstraint) constrain(`node.id==${dataNodes.sort()[0] ?? nodeForNewVolumes(swarm)}`);
+  } else if (copies) {
+    if (needsConstraint) findings.fail(first.place, `the users of a volume must share a node, but ${copies}`);
+    else if (first.existing) findings.note(first.place, `warning: ${copies}`);
+  } else if (needsConstraint || !sharesAll) {
     const nodes = dataNodes.map((id) => surveyedNodeName(swarm, id)).join(", ");
     findings.fail(
       first.place,
@@ -225,8 +224,8 @@ function nodeForNewVolumes({ nodes, nodeId }: SwarmSurvey): string {
 }
 
 /**
- * Returns whether an external volume ties the group to one node, and warns if several nodes remain possible. A pin
- * follows only files, so it misses a volume that is still empty or not mounted, such as an NFS share. Any other node
+ * Returns whether an external volume with options ties the group to one node, and warns if several nodes remain
+ * possible. A pin follows only files, so it misses a volume that is not mounted, such as an NFS share. Any other node
  * would create a plain volume of that name, because the file has neither its driver nor its options.
  */
 function checkExternalVolumes(

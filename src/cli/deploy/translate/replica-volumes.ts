@@ -3,7 +3,7 @@
  * single replica, because `docker service scale` changes only the count.
  */
 import { valueAt } from "../../../console/edit.ts";
-import { becomesJob, isBackupJob, type ServiceDraft, type StackDraft } from "./draft.ts";
+import { becomesJob, type ServiceDraft, type StackDraft, staysWithData } from "./draft.ts";
 
 export const SHARING_LABEL = "skein.replica.volumes";
 
@@ -19,15 +19,17 @@ export function volumePerSlot(key: string, names: ReplicaVolumes): string {
 export const firstReplicaVolume = (name: string): string =>
   /^\{\{if eq \.Task\.Slot "1"\}\}([\w.-]+)\{\{else/.exec(name)?.[1] ?? name;
 
-/** Whether the spec says which volumes its replicas share. A deployed one begins to with a restart or with more replicas. */
-export function declaresSharing({ takesNewDefaults, existing, replicas }: ServiceDraft): boolean {
+/**
+ * Whether the spec says which volumes its replicas share. A deployed one begins to with a restart, with more replicas,
+ * or when it loses the constraint that kept them together.
+ */
+export function declaresSharing({ takesNewDefaults, existing, replicas, constraints }: ServiceDraft): boolean {
   const gainsReplicas = replicas > 1 && replicas > Number(valueAt(existing, ["Mode", "Replicated", "Replicas"]));
-  return takesNewDefaults || gainsReplicas || existing?.Labels[SHARING_LABEL] !== undefined;
+  const losesConstraint = existing?.TaskTemplate.Placement.Constraints.some((old) => !constraints.includes(old));
+  return takesNewDefaults || gainsReplicas || losesConstraint || existing?.Labels[SHARING_LABEL] !== undefined;
 }
 
 /** Whether a single replica is always slot 1. A job's is not, and an unpinned service may keep any when it scales down. */
 export function keepsFirstSlot(service: ServiceDraft, stack: StackDraft): boolean {
-  const { mode, labels } = service.source.deploy;
-  const isPinned = labels["skein.placement.stay"] !== "false" && !isBackupJob(service);
-  return isPinned && !becomesJob(service, stack) && ["", "replicated"].includes(mode);
+  return staysWithData(service) && !becomesJob(service, stack) && !service.source.deploy.mode.endsWith("-job");
 }

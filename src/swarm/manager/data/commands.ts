@@ -8,15 +8,16 @@ import { unpinnedData } from "./moves/drain-volumes.ts";
 import { planVolumeMove } from "./moves/plan.ts";
 import { beginReinstate } from "./moves/reinstate.ts";
 import { beginMove, cancelVolumeMove } from "./moves/transitions.ts";
-import { pinService, unpinService } from "./pins/commands.ts";
+import { inheritedCommands, pinService, unpinService } from "./pins/commands.ts";
 import { allPins } from "./pins/records.ts";
 import { releaseSlot } from "./pins/release.ts";
-import { writerWarnings } from "./writers/warnings.ts";
+import { scalingWait, writerWarnings } from "./writers/warnings.ts";
 
 type DataApi = Pick<
   ControlApi,
   | "pins"
   | "writerWarnings"
+  | "scalingWait"
   | "pinService"
   | "unpinService"
   | "releaseSlot"
@@ -31,6 +32,10 @@ type DataApi = Pick<
 export const dataApi = (store: ObjectStore, clock: Clock): DataApi => ({
   pins: () => allPins(store.view),
   writerWarnings: (before, service) => writerWarnings(before, service, store.view),
+  scalingWait(service) {
+    const inherited = store.view.get("service", service.id) ? {} : inheritedCommands(service, store.view);
+    return scalingWait({ ...service, ...inherited }, store.view);
+  },
   pinService: async (id, multipleWriters) => {
     await store.update((tx) => pinService(tx, id, clock.now(), multipleWriters));
     const service = store.view.get("service", id);

@@ -82,21 +82,27 @@ function copiesPinnedService(service: Service, view: Reader): boolean {
   });
 }
 
-/** Takes over the commands of a removed service of the same name, or the pin of one that the new service continues or copies. */
-export function inheritPin(tx: Transaction, service: Service): PinCommands {
-  const { pinnedServiceNames = [], multipleWriterNames = [], unpinnedServiceNames = [] } = tx.all("cluster")[0] ?? {};
+/** The commands of a removed service of the same name, or the pin of one that the new service continues or copies. */
+export function inheritedCommands(service: Service, view: Reader): PinCommands {
+  const { pinnedServiceNames = [], multipleWriterNames = [], unpinnedServiceNames = [] } = view.all("cluster")[0] ?? {};
   if (!canBePinned(service)) return noCommands;
   const commandsOf = (name: string): PinCommands => {
     const pinned = pinnedServiceNames.includes(name);
     return { ...noCommands, pinned, multipleWriters: pinned && multipleWriterNames.includes(name) };
   };
   const own = { ...commandsOf(nameOf(service)), unpinned: unpinnedServiceNames.includes(nameOf(service)) };
-  if (own.pinned || own.unpinned) {
-    rememberName(tx, nameOf(service), noCommands);
-    return own;
-  }
+  if (own.pinned || own.unpinned) return own;
   if (staysByRequest(service) || isPinTurnedOff(service) || claimsOf(modelTask(service)).length === 0)
     return noCommands;
-  const former = commandsOf(formerNameOf(service, tx) ?? "");
-  return former.pinned ? former : { ...noCommands, pinned: copiesPinnedService(service, tx) };
+  const former = commandsOf(formerNameOf(service, view) ?? "");
+  return former.pinned ? former : { ...noCommands, pinned: copiesPinnedService(service, view) };
+}
+
+/** Takes over the commands that a new service inherits. */
+export function inheritPin(tx: Transaction, service: Service): PinCommands {
+  const commands = inheritedCommands(service, tx);
+  const { pinnedServiceNames = [], unpinnedServiceNames = [] } = tx.all("cluster")[0] ?? {};
+  const isRemembered = [...pinnedServiceNames, ...unpinnedServiceNames].includes(nameOf(service));
+  if (isRemembered && canBePinned(service)) rememberName(tx, nameOf(service), noCommands);
+  return commands;
 }
