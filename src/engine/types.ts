@@ -4,15 +4,18 @@
  * is a name, a full id or an unambiguous id prefix; an unknown one throws Docker's "No such …".
  */
 import type { Readable, Writable } from "node:stream";
-import type { Task, PinnedDirectory, PossibleTwin, StartCheck } from "#proto/docker/swarmkit/objects_pb.js";
+import type { PinnedDirectory, PossibleTwin, StartCheck, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Emitter } from "../base/async.ts";
 import type { Platform } from "../base/platform.ts";
 import type { EndpointRequest, NetworkController, NetworkSpec, TaskGeneration } from "../network/types.ts";
 import type { Image, ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
+import type { NestedVolume } from "../swarm/calls/check-calls.ts";
+import type { FoundVolume } from "../swarm/calls/search-calls.ts";
 import type { SwarmNode } from "../swarm/types.ts";
 import type { NodeTransfers } from "../swarm/volumes/transfers.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
+import type { EventQuery, StoredEvent } from "./event-types.ts";
 import type {
   ContainerConfig,
   ExecConfig,
@@ -21,9 +24,6 @@ import type {
   NetworkingConfig,
   VolumeCreate,
 } from "./request-schemas.ts";
-import type { EventQuery, StoredEvent } from "./event-types.ts";
-import type { NestedVolume } from "../swarm/calls/check-calls.ts";
-import type { FoundVolume } from "../swarm/calls/search-calls.ts";
 
 /** Filter name to its values, in order. */
 export type Filters = ReadonlyMap<string, readonly string[]>;
@@ -347,6 +347,8 @@ export interface ContainerMount {
   readonly target: string;
   /** "special" is a bind mount of a socket, a pipe or a character device. */
   readonly kind: "volume" | "bind" | "special";
+  /** The volume has options or another driver. */
+  readonly hasOptions?: boolean;
 }
 
 export interface Images {

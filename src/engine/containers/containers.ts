@@ -8,13 +8,12 @@ import { emitPrune } from "../events.ts";
 import { knownFilters, labels, withoutLabels } from "../filters.ts";
 import { parseRfc3339, parseTimestamp } from "../time.ts";
 import type { Containers } from "../types.ts";
-import { archives } from "./files/archive.ts";
-import { attach } from "./io/attach.ts";
 import { emitContainer } from "./event-attributes.ts";
-import { launched } from "./lifecycle/run.ts";
-import { type ManualStartCheck, restart, startContainer } from "./lifecycle/start.ts";
-import { attached, connectContainer, disconnect, leaveSwarm, reattach } from "./network/connect.ts";
-import { createContainer } from "./lifecycle/create.ts";
+import { archives } from "./files/archive.ts";
+import { classifyMounts } from "./files/mount-kinds.ts";
+import { nestedVolumes } from "./files/nested-volumes.ts";
+import { inspectContainer } from "./inspect.ts";
+import { attach } from "./io/attach.ts";
 import {
   claimExec,
   createExec,
@@ -24,22 +23,23 @@ import {
   launchDetached,
   requireRunning,
 } from "./io/exec.ts";
-import { inspectContainer } from "./inspect.ts";
-import { updateEtc } from "./network/etc-files.ts";
-import { linked, removeLink } from "./network/links.ts";
-import { classifyMounts } from "./files/mount-kinds.ts";
-import { listContainers, writeContainers } from "./list.ts";
-import { queryProcess, hasExited, runtimeCall } from "./lifecycle/exit-race.ts";
-import { networkToJoin } from "./network/networking.ts";
-import { setTaskPolicy } from "./network/policy.ts";
-import { claimContainerId, remove } from "./lifecycle/remove.ts";
-import { streamStats, top } from "./stats.ts";
-import { kill, pause, stopContainer, unpause } from "./lifecycle/stop.ts";
 import { checkedSize, terminalSizeOf } from "./io/terminal.ts";
+import { checkContainer } from "./lifecycle/check.ts";
+import { createContainer } from "./lifecycle/create.ts";
+import { hasExited, queryProcess, runtimeCall } from "./lifecycle/exit-race.ts";
+import { claimContainerId, remove } from "./lifecycle/remove.ts";
+import { launched } from "./lifecycle/run.ts";
+import { type ManualStartCheck, restart, startContainer } from "./lifecycle/start.ts";
+import { kill, pause, stopContainer, unpause } from "./lifecycle/stop.ts";
 import { rename, update } from "./lifecycle/update.ts";
 import { waitForContainer } from "./lifecycle/wait.ts";
-import { checkContainer } from "./lifecycle/check.ts";
-import { nestedVolumes } from "./files/nested-volumes.ts";
+import { listContainers, writeContainers } from "./list.ts";
+import { attached, connectContainer, disconnect, leaveSwarm, reattach } from "./network/connect.ts";
+import { updateEtc } from "./network/etc-files.ts";
+import { linked, removeLink } from "./network/links.ts";
+import { networkToJoin } from "./network/networking.ts";
+import { setTaskPolicy } from "./network/policy.ts";
+import { streamStats, top } from "./stats.ts";
 
 export function createContainers(
   ctx: EngineContext,
@@ -113,7 +113,7 @@ export function createContainers(
     list: (options) => listContainers(ctx, options),
     written: (options) => writeContainers(ctx, options),
     state: (ref) => get(ref).status(),
-    mounts: async (ref) => classifyMounts(get(ref).record.mounts),
+    mounts: async (ref) => classifyMounts(ctx.volumes, get(ref).record.mounts),
 
     logs(ref, options) {
       const container = get(ref);

@@ -84,6 +84,10 @@ export const volumeFilesPath = ({ path, plugin }: Volume): string => (plugin ? (
 
 export const driverOf = (volume: Volume | undefined): string => volume?.plugin?.driver ?? "local";
 
+/** Whether the volume has options or another driver, so that it may be shared storage. */
+export const hasOptionsOrPlugin = (volume: Volume | undefined): boolean =>
+  volume !== undefined && (volume.plugin !== undefined || Object.keys(volume.options).length > 0);
+
 /** Reads the volume in `dir`. Returns undefined if the path is not a volume. */
 export function readVolume(dir: string, name: string): Volume | undefined {
   const path = join(dir, "_data");

@@ -3,23 +3,26 @@ import type { BigIntStats } from "node:fs";
 import { realpath, stat, statfs } from "node:fs/promises";
 import { join, relative } from "node:path";
 import type { PinnedDirectory } from "#proto/docker/swarmkit/objects_pb.js";
+import { orAbort } from "../../base/async.ts";
 import { errnoOf } from "../../base/errors.ts";
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
+import { timeLimit } from "../../base/time/clock.ts";
 import { isMounted } from "../../kernel/mounts/mount.ts";
 import { awaitNetworkFs } from "../../kernel/mounts/network-fs.ts";
+import { rawOf } from "../../runtime/paths/byte-paths.ts";
+import type { Stats } from "../../runtime/paths/calls.ts";
 import type { FoundVolume } from "../../swarm/calls/search-calls.ts";
 import { isBindPath } from "../../swarm/volumes/storage.ts";
 import { bindSource, movedSource } from "../containers/files/docker-root.ts";
+import { exceptMountPoints } from "../containers/files/mount-point-files.ts";
 import type { EngineContext } from "../context.ts";
 import { hasFile } from "../files/find-file.ts";
-import type { Volume } from "../store/volume-record.ts";
+import { hasOptionsOrPlugin, type Volume } from "../store/volume-record.ts";
 import type { DirectoryContents, DirectoryDisk, DirectoryState } from "./directory-records.ts";
-import type { Stats } from "../../runtime/paths/calls.ts";
-import { rawOf } from "../../runtime/paths/byte-paths.ts";
-import { exceptMountPoints } from "../containers/files/mount-point-files.ts";
 import { listSubmounts, type Submount } from "./submounts.ts";
 
 type Host = Pick<EngineContext, "volumes" | "paths" | "clock" | "registry">;
+type SearchHost = Host & Pick<EngineContext, "plugins">;
 
 /** The statfs(2) types of tmpfs, ramfs, hugetlbfs, proc, sysfs, cgroup, cgroup2, debugfs and bpf. */
 const volatileTypes = new Set([
@@ -177,15 +180,32 @@ async function measureVolume(host: Host, volume: Volume, deadline: number): Prom
   return { bytes, ageMs: Math.max(0, host.clock.now() - (writtenMs ?? 0)), isPartial };
 }
 
+/**
+ * Finds the volumes of plugins that this node has never used, and so has no record of. If a plugin fails or is slow, the
+ * first task's status reports its volume instead.
+ */
+async function findInPlugins({ clock, plugins }: SearchHost, names: readonly string[]): Promise<FoundVolume[]> {
+  using limit = timeLimit(clock, MEASURE_MS);
+  const find = async (name: string): Promise<FoundVolume[]> => {
+    const driver = await orAbort(plugins.volumes.driverOf(name), limit.signal).catch(() => undefined);
+    return driver === undefined ? [] : [{ name, dataId: "", generation: 0, hasOptions: true }];
+  };
+  return (await Promise.all(names.filter((name) => plugins.volumes.mayHave({ name })).map(find))).flat();
+}
+
 /** Describes those of the named volumes that this node has. */
-export async function findVolumes(host: Host, names: readonly string[]): Promise<FoundVolume[]> {
+export async function findVolumes(host: SearchHost, names: readonly string[]): Promise<FoundVolume[]> {
+  const found = await findInPlugins(
+    host,
+    names.filter((name) => !host.volumes.findOnDisk(name)),
+  );
   const deadline = host.clock.steady() + MEASURE_MS;
-  const found: FoundVolume[] = [];
   for (const name of names) {
     const volume = host.volumes.findOnDisk(name);
     if (!volume) continue;
     const { dataId = "", generation = 0 } = volume.identity ?? {};
-    found.push({ name, dataId, generation, files: await measureVolume(host, volume, deadline) });
+    const files = await measureVolume(host, volume, deadline);
+    found.push({ name, dataId, generation, hasOptions: hasOptionsOrPlugin(volume), files });
   }
   return found;
 }

@@ -4,16 +4,16 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { create, equals, toBinary } from "@bufbuild/protobuf";
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState, type TaskStatus, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { MountStatusSchema, TaskState, type TaskStatus, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { orAbort } from "../../base/async.ts";
-import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import { policyRevision } from "../policy/specs.ts";
 import { type TaskController, TaskFailed, TaskRetry } from "../types.ts";
 import { isTerminal, nextStep, type Outcome, settle, type TaskStep } from "./transitions.ts";
-import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 
 /** The delay before a transient error is retried. */
 const RETRY_MS = 1000;
@@ -133,11 +133,15 @@ export class TaskRunner {
     }
   }
 
-  /** Adds the mounts to the status. If that fails, the managers assume that every mount holds data. */
+  /**
+   * Adds the mounts to the status. If that fails, the managers assume that every mount holds data. A socket stays as it
+   * was first reported, since it may be absent for a moment.
+   */
   async #inspectMounts(): Promise<void> {
     try {
-      const mounts = await this.controller.mounts?.();
-      if (!mounts) return;
+      const found = await this.controller.mounts?.();
+      if (!found) return;
+      const mounts = { ...found, specialFiles: (status(this.#task).mounts ?? found).specialFiles };
       this.#task = { ...this.#task, status: { ...status(this.#task), mounts } };
       await this.controller.update(this.#task);
     } catch (error) {
@@ -148,10 +152,13 @@ export class TaskRunner {
   /** Reports what is missing from the status of a task that Docker or an older Skein prepared. */
   async #completeStatus(): Promise<void> {
     const { state, mounts, timestamp, startedAt = timestamp } = status(this.#task);
-    if (mounts || !this.controller.mounts || state < TaskState.READY || isTerminal(state)) return;
-    if (state >= TaskState.STARTING) this.#task = { ...this.#task, status: { ...status(this.#task), startedAt } };
+    if (!this.controller.mounts || state < TaskState.READY || isTerminal(state)) return;
+    if (!mounts && state >= TaskState.STARTING)
+      this.#task = { ...this.#task, status: { ...status(this.#task), startedAt } };
     await this.#inspectMounts();
-    if (status(this.#task).mounts && !this.#closing.signal.aborted) this.#options.report(this.#task);
+    const found = status(this.#task).mounts;
+    const isNew = found && !(mounts && equals(MountStatusSchema, mounts, found));
+    if (isNew && !this.#closing.signal.aborted) this.#options.report(this.#task);
   }
 
   /** Stops driving the task and leaves it as it is, for agent shutdown. */

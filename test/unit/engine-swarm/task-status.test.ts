@@ -106,6 +106,19 @@ test("the mounts of a task that an older version started are reported after the 
   assert.deepEqual([states, runner.task.status?.mounts?.imageVolumes], [[RUNNING], ["/data"]]);
 });
 
+test("a volume with options is reported by its declared source, once, also if 0.6 has reported the mounts", async (t) => {
+  const fake = new FakeHost();
+  fake.mounts = [{ target: "/m", kind: "volume", hasOptions: true }];
+  const spec = mounting(VOLUME, "data-{{.Node.Hostname}}");
+  const first = (await drive(t, fake, makeTask({ spec }))).runner;
+  await first.stop();
+  assert.deepEqual(first.task.status?.mounts?.volumesWithOptions, ["data-{{.Node.Hostname}}"]);
+  const { runner, states } = await drive(t, fake, makeTask({ spec, status: { state: RUNNING, mounts: {} } }));
+  await runner.stop();
+  assert.deepEqual([states, runner.task.status?.mounts], [[RUNNING], first.task.status?.mounts]);
+  assert.deepEqual((await drive(t, fake, runner.task)).states, []);
+});
+
 test("a task is rejected while its pinned volume is missing", async (t) => {
   const fake = new FakeHost();
   const source = "data-{{.Node.Hostname}}";

@@ -4,12 +4,12 @@ import { once } from "node:events";
 import {
   chmodSync,
   existsSync,
-  readFileSync,
-  statSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from "node:fs";
 import { createServer } from "node:https";
@@ -362,4 +362,21 @@ test("populating touches neither the plugin's other volumes nor another node's c
     "new",
   ]);
   assert.equal(statSync(volume).mode & 0o777, 0o710);
+});
+
+test("the search before a first pin and a container's mounts say which volumes may be shared storage", async (t) => {
+  const { host, plugin } = await setUp(t);
+  const { volumes, containers, findVolumes } = host.engine;
+  const nfs = { type: "nfs", o: "addr=127.0.0.1", device: ":/export" };
+  for (const fields of [{ Name: "plain" }, { Name: "nfs", DriverOpts: nfs }, { Name: "used", Driver: "mock" }])
+    await volumes.create(volumeCreate(fields, ""));
+  mkdirSync(join(plugin.dir, "unused"));
+  const found = await findVolumes(["plain", "nfs", "used", "unused", "absent"]);
+  const expected = { plain: false, nfs: true, used: true, unused: true };
+  assert.deepEqual(Object.fromEntries(found.map(({ name, hasOptions }) => [name, hasOptions])), expected);
+  const { Id } = await containers.create(
+    request({ host: { Binds: Object.keys(expected).map((name) => `${name}:/${name}`) } }),
+  );
+  const mounts = await containers.mounts(Id);
+  assert.deepEqual(Object.fromEntries(mounts.map(({ target, hasOptions }) => [target.slice(1), hasOptions])), expected);
 });

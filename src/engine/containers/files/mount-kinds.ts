@@ -1,8 +1,10 @@
 /** Classifies a container's mounts as volumes, bind mounts, or special files such as sockets, which hold no data. */
 import { stat } from "node:fs/promises";
 import { awaitNetworkFs } from "../../../kernel/mounts/network-fs.ts";
-import type { ContainerMount } from "../../types.ts";
 import type { MountPoint } from "../../store/container-record.ts";
+import { hasOptionsOrPlugin } from "../../store/volume-record.ts";
+import type { VolumeStore } from "../../store/volumes.ts";
+import type { ContainerMount } from "../../types.ts";
 
 /** A source that cannot be examined counts as an ordinary bind mount. */
 async function classifyBind({ source, target }: MountPoint): Promise<ContainerMount> {
@@ -10,12 +12,18 @@ async function classifyBind({ source, target }: MountPoint): Promise<ContainerMo
   return { target, kind: file && (file.isSocket() || file.isFIFO() || file.isCharacterDevice()) ? "special" : "bind" };
 }
 
-export async function classifyMounts(mounts: readonly MountPoint[]): Promise<ContainerMount[]> {
+export async function classifyMounts(store: VolumeStore, mounts: readonly MountPoint[]): Promise<ContainerMount[]> {
   const binds = mounts.filter(({ type }) => type === "bind");
   const volumes = mounts.filter(({ type }) => type === "volume");
   await awaitNetworkFs(binds.map(({ source }) => source));
   return [
-    ...volumes.map(({ target }): ContainerMount => ({ target, kind: "volume" })),
+    ...volumes.map(
+      ({ target, name }): ContainerMount => ({
+        target,
+        kind: "volume",
+        hasOptions: hasOptionsOrPlugin(store.find(name)),
+      }),
+    ),
     ...(await Promise.all(binds.map(classifyBind))),
   ];
 }
