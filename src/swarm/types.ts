@@ -4,7 +4,7 @@
  */
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
-import type { PinnedResources, WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import type { DeletedVolume, PinnedResources, WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { LogMessage, LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type {
   BlockedPath,
@@ -13,12 +13,12 @@ import type {
   HeldNetwork,
   Network,
   Node,
+  PinRecord,
   Reattachment,
   Secret,
   Service,
   Task,
   VolumeMove,
-  PinRecord,
   VolumePin,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import type {
@@ -32,15 +32,18 @@ import type {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { EncryptionKey, MountStatus, NodeDescription, PortConfig } from "#proto/docker/swarmkit/types_pb.js";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
+import type { InternalSecret } from "./store/internal-secrets.ts";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
 import type { DrainVolumes } from "./volumes/move-views.ts";
-import type { InternalSecret } from "./store/internal-secrets.ts";
 
 /** Secrets and configs that were assigned to this node. */
 export interface Dependencies {
   secret(id: string): Secret | undefined;
   config(id: string): Config | undefined;
 }
+
+/** Resolves when the managers have stored the reports. */
+export type SendDeletedVolumes = (volumes: readonly Omit<DeletedVolume, "$typeName">[]) => Promise<void>;
 
 /** The host operations that the agent needs. Implemented by the engine. */
 export interface Executor {
@@ -59,6 +62,8 @@ export interface Executor {
   probePorts?(request: PortProbeRequest): Promise<PortProbeReply>;
   /** Receives the resources that pruning must spare whenever they change. */
   setPinnedResources?(pinned: PinnedResources): void;
+  /** Receives the way to report deleted volumes when a session opens, and undefined when it closes. */
+  reportDeletedVolumesTo?(send: SendDeletedVolumes | undefined): void;
   /** Receives the managers' addresses, without ports, whenever they change. */
   setManagers(hosts: string[]): void;
   /** Whether gossip suspects a host; undefined if gossip does not know it. */

@@ -18,6 +18,7 @@ export const formats = {
   transfers: 1,
   "prune exemptions": 1,
   "pinned directories": 1,
+  "deleted volumes": 1,
   logins: 1,
 } as const;
 
