@@ -6,11 +6,11 @@ import { mkdirSync } from "node:fs";
 import { hostname } from "node:os";
 import { join } from "node:path";
 import { messageOf } from "../base/errors.ts";
+import { noProxies, type ProxySettings } from "../base/http/proxy.ts";
 import type { Logger } from "../base/log.ts";
 import { makeDirectory } from "../base/storage/file.ts";
 import { type Clock, systemClock } from "../base/time/clock.ts";
 import type { NetworkController } from "../network/types.ts";
-import { noProxies, type ProxySettings } from "../base/http/proxy.ts";
 import { noRules, type RegistryRules } from "../runtime/registry/registry-config.ts";
 import type { Runtime } from "../runtime/types.ts";
 import { ActionCounters } from "./action-counters.ts";
@@ -48,10 +48,11 @@ import { standaloneTwins } from "./swarm/standalone-twins.ts";
 import { createTransfers } from "./swarm/volumes/local.ts";
 import { type ApiRange, createSystem } from "./system/system.ts";
 import type { Engine } from "./types.ts";
+import { DeletionReports } from "./volumes/deletion-reports.ts";
 import { findVolumes, localDirectoryDisk } from "./volumes/directory-contents.ts";
 import { DirectoryRecords } from "./volumes/directory-records.ts";
 import { createPlugins } from "./volumes/plugins.ts";
-import { createVolumes } from "./volumes/volumes.ts";
+import { createVolumes, localDeletionHost } from "./volumes/volumes.ts";
 
 interface EngineOptions {
   readonly runtime: Runtime;
@@ -152,6 +153,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
   runtime.sweep();
   await ctx.diskPressure.check();
   const pinnedDirectories = new DirectoryRecords(localDirectoryDisk(ctx), clock, log);
+  const deletionReports = new DeletionReports(localDeletionHost(ctx, pinnedDirectories), clock, log);
   return {
     context: ctx,
     runtime,
@@ -161,7 +163,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
       standaloneTwins: (ref, check) => standaloneTwins(ctx, ctx.registry.get(ref).record, check),
     }),
     images: ctx.counters.timedImages(createImages(ctx, () => pinnedByServices(ctx))),
-    volumes: createVolumes(ctx),
+    volumes: createVolumes(ctx, deletionReports),
     transfers: createTransfers(ctx),
     plugins: createPlugins(ctx),
     networks: createNetworks(ctx),
@@ -178,6 +180,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     diskPressure: ctx.diskPressure,
     pruneExemptions: ctx.pruneExemptions,
     pinnedDirectories,
+    deletionReports,
     findVolumes: (names) => findVolumes(ctx, names),
     history,
     get swarm() {
@@ -191,6 +194,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     async [Symbol.asyncDispose]() {
       stopNetworkEvents();
       pinnedDirectories[Symbol.dispose]();
+      deletionReports.connect(undefined);
       ctx.diskPressure[Symbol.dispose]();
       for (const container of ctx.registry.all()) {
         container.cancelRestart?.();

@@ -11,7 +11,7 @@ import type { EndpointRequest, NetworkController, NetworkSpec, TaskGeneration } 
 import type { Image, ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
 import type { NestedVolume } from "../swarm/calls/check-calls.ts";
 import type { FoundVolume } from "../swarm/calls/search-calls.ts";
-import type { SwarmNode } from "../swarm/types.ts";
+import type { SendDeletedVolumes, SwarmNode } from "../swarm/types.ts";
 import type { NodeTransfers } from "../swarm/volumes/transfers.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
@@ -70,6 +70,8 @@ export interface Engine extends AsyncDisposable {
   /** Sets the volumes and images that pruning spares. */
   readonly pruneExemptions: { set(next: { volumes: string[]; images: string[] }): void };
   readonly pinnedDirectories: PinnedDirectories;
+  /** Tells the managers of the pinned volumes that users delete, while it has a sender. */
+  readonly deletionReports: { connect(send: SendDeletedVolumes | undefined): void };
   /** Describes those of the named volumes that this host has. */
   findVolumes(names: readonly string[]): Promise<FoundVolume[]>;
   /** The stored events of the last seven days. */

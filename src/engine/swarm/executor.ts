@@ -5,31 +5,31 @@ import type { PinnedResources, WireguardHosts } from "#proto/docker/swarmkit/dis
 import type { BlockedPath, HeldNetwork, Node, Reattachment, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EncryptionKey, NodeDescription } from "#proto/docker/swarmkit/types_pb.js";
 import { Mutex } from "../../base/async.ts";
-import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { PortProbeReply, PortProbeRequest } from "../../base/net/port-probe.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { GossipKey } from "../../gossip/types.ts";
 import type { ClusterNetworking } from "../../network/types.ts";
+import type { TaskCheck } from "../../swarm/calls/check-calls.ts";
+import { announcedFeatures } from "../../swarm/specs/features.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/specs/templates.ts";
-import { type Dependencies, type Executor, TaskRejected } from "../../swarm/types.ts";
+import { type Dependencies, type Executor, type SendDeletedVolumes, TaskRejected } from "../../swarm/types.ts";
 import type { HostResource } from "../generic-resources.ts";
 import type { Engine } from "../types.ts";
 import { VERSION } from "../version.ts";
+import { localBlockedPaths } from "./blocked-paths.ts";
 import { checkMounts } from "./container.ts";
 import { ContainerController } from "./controller.ts";
-import { localBlockedPaths } from "./blocked-paths.ts";
 import { describeHost } from "./describe.ts";
 import { heldNetworks } from "./held-networks.ts";
 import { SwarmImages } from "./images/swarm-images.ts";
-import type { SwarmNetworks } from "./networks.ts";
-import { deviceFeatures } from "./task-devices.ts";
-import { VolumeRelay } from "./volumes/relay.ts";
-import type { TaskCheck } from "../../swarm/calls/check-calls.ts";
-import { blankDependencies } from "./secret-files.ts";
-import { announcedFeatures } from "../../swarm/specs/features.ts";
 import { localNamesOf } from "./images/uses.ts";
+import type { SwarmNetworks } from "./networks.ts";
+import { blankDependencies } from "./secret-files.ts";
+import { deviceFeatures } from "./task-devices.ts";
 import { TASK_LABEL } from "./task-label.ts";
+import { VolumeRelay } from "./volumes/relay.ts";
 
 const GOSSIP = "networking:gossip";
 const IPSEC = "networking:ipsec";
@@ -155,6 +155,10 @@ export class HostExecutor implements Executor {
   setPinnedResources({ volumes, images, directories, services }: PinnedResources): void {
     this.#options.engine.pinnedDirectories.watch(directories, services);
     this.#options.engine.pruneExemptions.set({ volumes, images: [...new Set(images.flatMap(localNamesOf))] });
+  }
+
+  reportDeletedVolumesTo(send: SendDeletedVolumes | undefined): void {
+    this.#options.engine.deletionReports.connect(send);
   }
 
   setManagers(hosts: string[]): void {

@@ -6,11 +6,11 @@ import { posix } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import { type PinnedDirectory, PinnedDirectorySchema, type PossibleTwin } from "#proto/docker/swarmkit/objects_pb.js";
-import { messageOf, errnoOf } from "../../base/errors.ts";
+import { orAbort } from "../../base/async.ts";
+import { errnoOf, messageOf } from "../../base/errors.ts";
 import { bool, type Decoded, int, list, str, struct } from "../../base/go-json.ts";
 import type { Logger } from "../../base/log.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
-import { orAbort } from "../../base/async.ts";
 import { type Clock, timeLimit } from "../../base/time/clock.ts";
 import type { CheckedService, DirectoryCheck, PinnedDirectories } from "../types.ts";
 
@@ -162,7 +162,7 @@ export class DirectoryRecords implements PinnedDirectories, Disposable {
       const state = await this.#examine(directory).catch(() => undefined);
       if (this.#polls.get(source) !== poll) return;
       // Only a start accepts another directory in place of one that had files.
-      if (state && !compareDirectory(this.#find(directory), state).difference) this.#record(directory, state);
+      if (!state || !compareDirectory(this.#find(directory), state).difference) this.#record(directory, state);
       if (isComplete(this.#find(directory))) this.#polls.delete(source);
       else poll.cancel = this.#clock.after(delayMs, () => void look(Math.min(delayMs * 1.25, MAX_POLL_MS)));
     };
@@ -246,6 +246,9 @@ export class DirectoryRecords implements PinnedDirectories, Disposable {
 
   #record(directory: PinnedDirectory, state: DirectoryState | undefined): void {
     const { source, checkId } = directory;
+    // A volume whose files cannot be judged gets a record too, so that its deletion is reported.
+    if (!state && declaredHostPath(directory) === "" && !this.#find(directory))
+      this.#store(directoryRecord({ source, checkId }, ""));
     if (!state?.found) return;
     // A task that ignores the submounts may share the directory with one that needs them.
     const submounts =

@@ -1,15 +1,19 @@
 /** Implements the `docker volume` commands, for local volumes and for the volumes of plugins. */
+import { join } from "node:path";
 import { messageOf, notImplemented } from "../../base/errors.ts";
+import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import { MountWatch } from "../../kernel/mounts/mount-watch.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
-import { usersOfVolumes, volumeUsers } from "../store/containers.ts";
-import type { PluginListing } from "../plugins/listings.ts";
-import type { RemoteVolume } from "../plugins/volume-driver.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { exact, flag, knownFilters, labels, pattern, withoutLabels } from "../filters.ts";
+import type { PluginListing } from "../plugins/listings.ts";
+import type { RemoteVolume } from "../plugins/volume-driver.ts";
+import { usersOfVolumes, volumeUsers } from "../store/containers.ts";
+import { driverOf, sealOf, type Volume, volumeFilesPath } from "../store/volume-record.ts";
 import type { Json, Volumes } from "../types.ts";
-import { driverOf, volumeFilesPath, sealOf, type Volume } from "../store/volume-record.ts";
+import type { DeletionHost, DeletionReports } from "./deletion-reports.ts";
+import type { DirectoryRecords } from "./directory-records.ts";
 
 export function volumeDocument(volume: Volume): Json {
   return {
@@ -73,7 +77,24 @@ function merged(records: readonly Volume[], listings: readonly PluginListing[], 
   return [...listed.values()];
 }
 
-export function createVolumes(ctx: EngineContext): Volumes {
+export function localDeletionHost(ctx: EngineContext, records: DirectoryRecords): DeletionHost {
+  const path = join(ctx.paths.root, "deleted-volumes.json");
+  return {
+    hasVolume: (name) => ctx.volumes.find(name) !== undefined,
+    describePinned(name) {
+      const volume = ctx.volumes.find(name);
+      const record = records.recordedDirectory(name);
+      // Deleting the record of a volume that has moved away deletes no data.
+      if (!volume || volume.sealed || !record) return undefined;
+      const { dataId = "", generation = 1 } = volume.identity ?? {};
+      return { name, checkId: record.checkId, dataId, generation, wasInUse: ctx.pruneExemptions.hasVolume(name) };
+    },
+    readReports: () => readFileIfAny(path),
+    writeReports: (text) => writeFileAtomic(path, text),
+  };
+}
+
+export function createVolumes(ctx: EngineContext, deletions: DeletionReports): Volumes {
   const inPlugins = ctx.plugins.volumes;
   const emit = (action: string, name: string, driver = "local") =>
     ctx.events.emit({ type: "volume", action, id: name, attributes: { driver } });
@@ -123,8 +144,11 @@ export function createVolumes(ctx: EngineContext): Volumes {
     },
     async remove(name, force) {
       const driver = inPlugins.mayHave({ name }) ? await inPlugins.driverOf(name) : undefined;
-      if (driver !== undefined) await inPlugins.remove(name, driver, force);
-      if (driver !== undefined || (await ctx.volumes.remove(name, force))) emit("destroy", name, driver);
+      await deletions.record(name, async () => {
+        if (driver !== undefined) await inPlugins.remove(name, driver, force);
+        if (driver !== undefined || (await ctx.volumes.remove(name, force))) emit("destroy", name, driver);
+      });
+      await deletions.deliver([name]);
     },
     async prune(filters) {
       knownFilters(filters, ["all", "label", "label!"]);
@@ -147,7 +171,7 @@ export function createVolumes(ctx: EngineContext): Volumes {
         if (ctx.volumes.find(volume.name) !== volume || volumeUsers(ctx, volume.name).length > 0) continue;
         if (ctx.pruneExemptions.hasVolume(volume.name)) continue;
         try {
-          if (!(await ctx.volumes.remove(volume.name, true, mounts))) continue;
+          if (!(await deletions.record(volume.name, () => ctx.volumes.remove(volume.name, true, mounts)))) continue;
         } catch (error) {
           ctx.log.warn("failed to prune a volume; skipping it", {
             volume: volume.name,
@@ -159,6 +183,7 @@ export function createVolumes(ctx: EngineContext): Volumes {
         SpaceReclaimed += size;
         VolumesDeleted.push(volume.name);
       }
+      await deletions.deliver(VolumesDeleted);
       emitPrune(ctx, "volume", SpaceReclaimed);
       return { VolumesDeleted, SpaceReclaimed };
     },

@@ -6,11 +6,11 @@ import { create, equals } from "@bufbuild/protobuf";
 import { AgentInstanceSchema, type SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type NodeDescription, NodeDescriptionSchema, type NodeTLSInfo } from "#proto/docker/swarmkit/types_pb.js";
-import { type Clock, sleep } from "../../base/time/clock.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { swarmId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import { backoffDelay } from "../../base/time/backoff.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import { isDuplicateText } from "../status/duplicates.ts";
 import { HOST_SHUTDOWN_ERROR } from "../status/host-shutdown.ts";
 import type { Executor } from "../types.ts";
@@ -18,7 +18,7 @@ import { Attachments } from "./attachments.ts";
 import { HoldingsReporter } from "./holdings.ts";
 import { HostUpdates } from "./host-updates.ts";
 import { AttachmentClient } from "./network-attach.ts";
-import { FAILURE_WEIGHT, SUCCESS_WEIGHT, type ManagerPeer, type Remotes } from "./remotes.ts";
+import { FAILURE_WEIGHT, type ManagerPeer, type Remotes, SUCCESS_WEIGHT } from "./remotes.ts";
 import { Reporter } from "./reporter.ts";
 import { type Connection, type RegisteredSession, runAgentSession } from "./session.ts";
 import type { TaskDb } from "./task-db.ts";
@@ -289,6 +289,7 @@ export class Agent implements AsyncDisposable {
       // This also stops the description watcher.
       this.#restart.abort(new Error("the session is closed"));
       this.#reporter.connect(undefined);
+      executor.reportDeletedVolumesTo?.(undefined);
       this.#managerAddr = undefined;
       if (registered) this.#session = Promise.withResolvers();
     }
@@ -334,6 +335,7 @@ export class Agent implements AsyncDisposable {
       if (task.status) this.#reporter.report(task.id, task.status);
     }
     this.#reporter.connect((updates) => session.sendUpdates(updates));
+    this.#options.executor.reportDeletedVolumesTo?.(session.sendDeletedVolumes);
     this.#session.resolve(session);
     this.#registered.resolve();
     this.#attachments.resume();

@@ -16,15 +16,15 @@ import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { type NodeDescription, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { orAbort } from "../../base/async.ts";
-import { type Clock, sleep } from "../../base/time/clock.ts";
 import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import { responsiveLimit } from "../../base/time/responsive-time.ts";
-import type { Executor } from "../types.ts";
-import { serveReverseTunnels } from "./reverse-tunnel.ts";
+import type { Executor, SendDeletedVolumes } from "../types.ts";
 import { follows } from "./assignments.ts";
 import { serveLogSubscriptions } from "./log-publisher.ts";
 import type { StatusUpdate } from "./reporter.ts";
+import { serveReverseTunnels } from "./reverse-tunnel.ts";
 import type { Worker } from "./worker.ts";
 
 /** The timeout for a session's first message and for each heartbeat response. */
@@ -70,6 +70,7 @@ interface SessionOptions {
 export interface RegisteredSession {
   readonly id: string;
   sendUpdates(updates: StatusUpdate[]): Promise<void>;
+  readonly sendDeletedVolumes: SendDeletedVolumes;
   readonly connection: Connection;
   /** Aborted when the session closes. A call to a lost manager would otherwise hang. */
   readonly over: AbortSignal;
@@ -96,6 +97,10 @@ export async function runAgentSession(options: SessionOptions): Promise<never> {
       id,
       connection,
       over: signal,
+      sendDeletedVolumes: async (volumes) => {
+        const request = { sessionId: id, volumes: [...volumes] };
+        await dispatcher.reportDeletedVolumes(request, { signal, timeoutMs: REPORT_MS });
+      },
       sendUpdates: async (updates) => {
         try {
           await sendUpdates(dispatcher, id, updates, signal);

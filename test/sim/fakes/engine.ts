@@ -1,15 +1,15 @@
 /** The part of the engine that swarm mode uses, on a simulated machine. It lives as long as one daemon process. */
 import { Emitter } from "../../../src/base/async.ts";
 import { notFound, SkeinError } from "../../../src/base/errors.ts";
+import { nullLogger } from "../../../src/base/log.ts";
 import { type Clock, sleep } from "../../../src/base/time/clock.ts";
 import type { Containers, Engine, EngineEvent, Images } from "../../../src/engine/types.ts";
+import { DirectoryRecords } from "../../../src/engine/volumes/directory-records.ts";
 import type { NetworkSpec } from "../../../src/network/types.ts";
 import type { ImageStore } from "../../../src/runtime/types.ts";
 import type { SwarmNode } from "../../../src/swarm/types.ts";
-import { hasPlugin, NESTED_PATH, PLUGIN, type SimContainer, type SimMachine } from "./machine.ts";
-import { DirectoryRecords } from "../../../src/engine/volumes/directory-records.ts";
-import { nullLogger } from "../../../src/base/log.ts";
 import { describeSimVolume, simDirectoryDisk } from "./directories.ts";
+import { hasPlugin, NESTED_PATH, PLUGIN, type SimContainer, type SimMachine } from "./machine.ts";
 
 const CREATE_MS = 8;
 export const SHARED_DEVICE = "/dev/null";
@@ -59,6 +59,7 @@ export function createSimEngine({
     plugins: { volumeDrivers: () => (hasPlugin(machine.name) ? [PLUGIN] : []), onVolumeDriversChange: () => () => {} },
     pruneExemptions: { set: (next: object) => Object.assign(machine.pruneExemptions, next) },
     pinnedDirectories: new DirectoryRecords(simDirectoryDisk(machine), clock, nullLogger),
+    deletionReports: { connect() {} },
     findVolumes: async (names: string[]) => {
       if (machine.volumeSearchMs > 0) await sleep(clock, machine.volumeSearchMs);
       return names.flatMap((name) => describeSimVolume(machine, name) ?? []);

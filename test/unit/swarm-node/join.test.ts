@@ -8,11 +8,11 @@ import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { Dispatcher } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.js";
 import { AsyncQueue } from "../../../src/base/async.ts";
-import { type Clock, systemClock } from "../../../src/base/time/clock.ts";
 import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
-import { nullLogger } from "../../../src/base/log.ts";
 import { rpcErrorText } from "../../../src/base/grpc/rpc-error.ts";
+import { nullLogger } from "../../../src/base/log.ts";
+import { type Clock, systemClock } from "../../../src/base/time/clock.ts";
 import { createCsr, createRootCa, MANAGER_OU, signCsr, WORKER_OU } from "../../../src/swarm/ca/certificates.ts";
 import { createToken } from "../../../src/swarm/ca/token.ts";
 import { createSwarmNode } from "../../../src/swarm/node/node.ts";
@@ -89,6 +89,7 @@ async function startManager(faults: Faults = {}) {
     heartbeat: () => ({ period: { seconds: 5n } }),
     assignments: silent,
     updateTaskStatus: () => ({}),
+    reportDeletedVolumes: () => ({}),
     updateVolumeStatus: () => ({}),
     tasks: silent,
   });

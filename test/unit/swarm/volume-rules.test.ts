@@ -1,6 +1,7 @@
 /** The rules of `docs/internals/slot-data.md`, for services without any label. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { create } from "@bufbuild/protobuf";
 import { type Service, ServiceSchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
@@ -267,10 +268,11 @@ test("the records of a volume end when it is deleted without a service, or with 
   const world = await swarm(t);
   const db = await world.deploy();
   const { nodeId } = world.task(db);
-  await world.store.update((tx) => endDeletedVolume(tx, nodeId, "data", true, 0));
+  const deleted = create(DeletedVolumeSchema, { name: "data", checkId: world.task(db).id, generation: 1 });
+  await world.store.update((tx) => endDeletedVolume(tx, nodeId, { ...deleted, wasInUse: true }, 0));
   assert.equal(world.control.pins().length, 1);
   await remove(world, db);
-  await world.store.update((tx) => endDeletedVolume(tx, nodeId, "data", false, 0));
+  await world.store.update((tx) => endDeletedVolume(tx, nodeId, deleted, 0));
   assert.deepEqual(world.store.view.all("pin"), []);
   const fresh = await world.deploy({ replicas: 2 });
   assert.deepEqual([runningOn(world, fresh).length, world.task(fresh).requiredVolumes], [2, []]);

@@ -10,6 +10,7 @@ export {
   storeNewService,
   writeService,
 } from "./pins/changes.ts";
+export { endDeletedVolume } from "./pins/deleted-volumes.ts";
 
 // What a service's pin means for its updates and its slots.
 export {

@@ -38,7 +38,7 @@ import { ReportTimes } from "./report-times.ts";
 import { StackServices } from "./stack-services.ts";
 import { awaitingSession, isKnown, StatusWriter } from "./status.ts";
 import { outdatedNodeRefusal } from "../../specs/oldest-version.ts";
-import { nodesWithPins, nodesWithPinsOf, pinnedResources } from "../data/index.ts";
+import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../data/index.ts";
 import { validDescription, validTaskStatus } from "../reports/validate.ts";
 import { nodeWriteBytes, taskWriteBytes, WriteBudget } from "../reports/write-budget.ts";
 
@@ -178,6 +178,13 @@ export class Dispatcher {
         throw new GrpcError(status.UNIMPLEMENTED, "use Assignments");
       },
       assignments: ({ sessionId }, context) => this.#assignments(nodeOf(context), sessionId, context),
+      reportDeletedVolumes: async ({ sessionId, volumes }, context) => {
+        const nodeId = nodeOf(context);
+        this.#liveness.check(nodeId, sessionId);
+        for (const _ of volumes) this.#budget.spend(nodeId);
+        await this.#store.batch(volumes, (tx, volume) => endDeletedVolume(tx, nodeId, volume, this.#clock.now()));
+        return {};
+      },
     };
   }
 

@@ -15,7 +15,7 @@ import { Directory, Nodes, SplitBrain } from "#proto/skein/swarm/nodes_pb.js";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { AnyHandler, CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import { MANAGER_OU } from "../../ca/certificates.ts";
-import { anyNode, type Authorizer, managersOnly } from "./auth.ts";
+import { type Authorizer, anyNode, managersOnly } from "./auth.ts";
 
 /** A demoted manager counts among the `nodes`. `manager certificates` includes demoted and removed managers. */
 type CallerGroup = "anyone" | "nodes" | "managers" | "manager certificates";
@@ -58,6 +58,7 @@ export const routedServices = {
     updateVolumeStatus: "nodes",
     tasks: "nodes",
     assignments: "nodes",
+    reportDeletedVolumes: "nodes",
   }),
   broker: withCallers(LogBroker, { listenSubscriptions: "nodes", publishLogs: "nodes" }),
   logs: withCallers(Logs, { subscribeLogs: "managers" }),

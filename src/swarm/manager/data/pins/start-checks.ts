@@ -20,18 +20,11 @@ import { Mount_BindOptions_Propagation, TaskState } from "#proto/docker/swarmkit
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
-import {
-  deviceOf,
-  expandedSource,
-  isBindPath,
-  nodeStorageOf,
-  pinnableStorageOf,
-  type TaskStorage,
-} from "../../../volumes/storage.ts";
+import { deviceOf, expandedSource, isBindPath, pinnableStorageOf, type TaskStorage } from "../../../volumes/storage.ts";
 import { isDesiredRunning, isOnNode, stateOf } from "../../tasks.ts";
 import { referenceTo } from "../copies/advice.ts";
 import { possibleWriters } from "../writers/aliases.ts";
-import { stays, mustWriteAlone } from "./pinned.ts";
+import { mustWriteAlone, stays } from "./pinned.ts";
 import { hasEverStarted } from "./pins.ts";
 import { allPins } from "./records.ts";
 
@@ -51,7 +44,7 @@ function directoryOnNode(task: Task, node: Node, { source, mount }: TaskStorage,
 
 /** Returns the task's pinned directories as the node names them. The slots that share one also share its record. */
 export function pinnedDirectories(task: Task, node: Node, pins: readonly VolumePin[]): PinnedDirectory[] {
-  return nodeStorageOf(task).flatMap((storage) => {
+  return pinnableStorageOf(task).flatMap((storage) => {
     const pin = pins.find(({ source, nodeId }) => source === storage.source && nodeId === node.id);
     return pin ? directoryOnNode(task, node, storage, pin.checkId) : [];
   });
