@@ -146,6 +146,8 @@ export interface TaskExtras {
   /** Connected in this order instead of HostConfig's networks. May be empty. */
   readonly attachments: TaskAttachment[];
   readonly policy?: TaskPolicy;
+  /** Where pinned volumes are mounted. An image's VOLUME below one gets no anonymous volume. */
+  readonly pinnedTargets?: readonly string[];
   /** Secrets and configs: written under a tmpfs, bound read-only at `target`. */
   readonly files: { target: string; data: Uint8Array; uid: number; gid: number; mode: number }[];
 }
@@ -347,8 +349,8 @@ export interface ContainerStatus {
 
 export interface ContainerMount {
   readonly target: string;
-  /** "special" is a bind mount of a socket, a pipe or a character device. */
-  readonly kind: "volume" | "bind" | "special";
+  /** "special" binds a socket, a pipe or a character device. "held" is an image's VOLUME in a named one. */
+  readonly kind: "volume" | "bind" | "special" | "held";
   /** The volume has options or another driver. */
   readonly hasOptions?: boolean;
 }

@@ -4,14 +4,8 @@
  */
 import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf } from "../../base/errors.ts";
+import { shellWord } from "../../base/quoting.ts";
 import { formatSize } from "../../base/size.ts";
-import { hasFeature } from "../../swarm/specs/features.ts";
-import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/tasks.ts";
-import { nameOf, nodeNameById, nodeNameOf } from "../../swarm/status/names.ts";
-import type { ControlApi } from "../../swarm/types.ts";
-import type { MoveNodes, StoredMovePlan } from "../../swarm/volumes/move-status.ts";
-import type { MoveRefusal, VolumeMovePlan } from "../../swarm/volumes/move-views.ts";
-import type { NodeSurvey, VolumeSurvey } from "../../swarm/volumes/transfers.ts";
 import {
   canCheck,
   missingFileProblems,
@@ -20,9 +14,17 @@ import {
   nestedVolumesOf,
   startProblems,
 } from "../../swarm/manager/data/moves/preflight.ts";
-import { checkBeforeCopy } from "../../swarm/manager/data/pins/start-checks.ts";
 import { slotKey } from "../../swarm/manager/data/moves/record.ts";
-import { shellWord } from "../../base/quoting.ts";
+import { checkBeforeCopy } from "../../swarm/manager/data/pins/start-checks.ts";
+import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/tasks.ts";
+import { hasFeature } from "../../swarm/specs/features.ts";
+import { knownSchemaVersion, schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
+import { nameOf, nodeNameById, nodeNameOf } from "../../swarm/status/names.ts";
+import type { ControlApi } from "../../swarm/types.ts";
+import { heldImageVolumes } from "../../swarm/volumes/image-volumes.ts";
+import type { MoveNodes, StoredMovePlan } from "../../swarm/volumes/move-status.ts";
+import type { MoveRefusal, VolumeMovePlan } from "../../swarm/volumes/move-views.ts";
+import type { NodeSurvey, VolumeSurvey } from "../../swarm/volumes/transfers.ts";
 
 /** Extra space that the target needs, for data written during the copy and for its file system's overhead. */
 const SPARE_SHARE = 0.05;
@@ -98,6 +100,16 @@ function judgeTarget({ freeBytes, volumes }: NodeSurvey, node: string, bytes: nu
   });
   if (freeBytes >= needed) return refusals;
   return [...refusals, refusal(`${node} has ${formatSize(freeBytes)} free, and needs ${formatSize(needed)}`)];
+}
+
+/** A node of 0.6 would mount an anonymous volume over the files of an image's VOLUME. */
+function hiddenFiles(source: NodeSurvey | undefined, target: Node): MoveRefusal[] {
+  if (knownSchemaVersion(target) >= schemaVersionAfter("volumes")) return [];
+  return (source?.volumes ?? []).flatMap(({ name, labels }) =>
+    heldImageVolumes(labels).map((path) =>
+      refusal(`${nodeNameOf(target)} would hide the files that volume ${name} has at ${path}: upgrade Skein there`),
+    ),
+  );
 }
 
 async function checkStart(nodes: MoveNodes, node: Node, { restarts, volumes }: StoredMovePlan): Promise<MoveRefusal[]> {
@@ -179,7 +191,10 @@ export async function previewMove(
   });
   const inspectTarget = async (node: Node, plan: StoredMovePlan): Promise<Findings> => {
     if (node.id === sourceNodeId) return { refusals: [] };
-    const found = await inspect(nodes, node, volumes, false, (survey, name) => judgeTarget(survey, name, bytes));
+    const found = await inspect(nodes, node, volumes, false, (survey, name) => [
+      ...judgeTarget(survey, name, bytes),
+      ...hiddenFiles(source.survey, node),
+    ]);
     // `checkStart` sends the tasks with their environment variables, which a node excluded by constraints must not see.
     if (plan.refusals.length > 0) return found;
     return { ...found, refusals: [...found.refusals, ...(await checkStart(nodes, node, plan))] };

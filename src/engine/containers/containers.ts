@@ -113,7 +113,7 @@ export function createContainers(
     list: (options) => listContainers(ctx, options),
     written: (options) => writeContainers(ctx, options),
     state: (ref) => get(ref).status(),
-    mounts: async (ref) => classifyMounts(ctx.volumes, get(ref).record.mounts),
+    mounts: async (ref) => classifyMounts(ctx.volumes, get(ref).record),
 
     logs(ref, options) {
       const container = get(ref);

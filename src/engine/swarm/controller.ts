@@ -18,52 +18,59 @@ import { orAbort } from "../../base/async.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
 import { sleep } from "../../base/time/clock.ts";
+import type { TaskCheck } from "../../swarm/calls/check-calls.ts";
+import { awaitsClient } from "../../swarm/specs/one-off.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 import {
   type Dependencies,
+  type StartVerdict,
   type TaskController,
   TaskFailed,
   type TaskLogLine,
   TaskRetry,
-  type StartVerdict,
 } from "../../swarm/types.ts";
+import { isAccessTask } from "../../swarm/volumes/access.ts";
+import type { ContainerDefaults } from "../defaults.ts";
 import type {
   ContainerCreate,
   ContainerStatus,
   Containers,
   Events,
   Images,
+  PinnedDirectories,
   TaskExtras,
   Volumes,
-  PinnedDirectories,
 } from "../types.ts";
 import { taskAttachments, taskPolicy } from "./attachments.ts";
+import { awaitClient } from "./await-client.ts";
 import { containerCreate } from "./container.ts";
 import { probeResult, secretTexts, UNHEALTHY } from "./failure-reason.ts";
-import { secretFiles, secretOf } from "./secret-files.ts";
-import { taskFailure } from "./task-failure.ts";
-import { type Verdict, verdict, watchFailingCheck } from "./task-health.ts";
 import type { SwarmNetworks } from "./networks.ts";
-import { type DevicePolicy, withDevices } from "./task-devices.ts";
-import { ensureImage, exactImage, type PeerImages } from "./task-image.ts";
-import { logAttrs, logLine } from "./task-io.ts";
-import { mountStatus, refuseSuperseded, requireVolumes, withStaging, missingVolumes } from "./task-mounts.ts";
 import {
+  announce,
   announceStarting,
   announceWhenReady,
-  announce,
   boundHostPorts,
   hasServiceDiscovery,
   type TrafficHost,
   withdraw,
 } from "./readiness-drain.ts";
-import type { ContainerDefaults } from "../defaults.ts";
-import type { TaskCheck } from "../../swarm/calls/check-calls.ts";
-import { isAccessTask } from "../../swarm/volumes/access.ts";
+import { secretFiles, secretOf } from "./secret-files.ts";
 import { checkPinnedFiles, requirePinnedFiles } from "./start-check.ts";
+import { type DevicePolicy, withDevices } from "./task-devices.ts";
+import { taskFailure } from "./task-failure.ts";
+import { type Verdict, verdict, watchFailingCheck } from "./task-health.ts";
+import { ensureImage, exactImage, type PeerImages } from "./task-image.ts";
+import { logAttrs, logLine } from "./task-io.ts";
 import { TASK_LABEL } from "./task-label.ts";
-import { awaitsClient } from "../../swarm/specs/one-off.ts";
-import { awaitClient } from "./await-client.ts";
+import {
+  missingVolumes,
+  mountStatus,
+  pinnedTargets,
+  refuseSuperseded,
+  requireVolumes,
+  withStaging,
+} from "./task-mounts.ts";
 
 /** The parts of the engine that the controller uses. */
 export interface TaskHost extends TrafficHost {
@@ -160,7 +167,11 @@ export class ContainerController implements TaskController {
   }
 
   #request(spec: ContainerSpec, extras: Omit<TaskExtras, "policy">, imageId: string | undefined): ContainerCreate {
-    const plain = containerCreate(this.#task, spec, { ...extras, policy: taskPolicy(this.#task) });
+    const plain = containerCreate(this.#task, spec, {
+      ...extras,
+      policy: taskPolicy(this.#task),
+      pinnedTargets: pinnedTargets(this.#task, spec),
+    });
     return { ...withDevices(plain, this.#task, this.#host.devices), ...(imageId && { imageId }) };
   }
 

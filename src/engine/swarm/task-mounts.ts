@@ -21,11 +21,17 @@ export function mountStatus(task: Task, spec: ContainerSpec, mounts: readonly Co
   for (const { kind, target, hasOptions } of mounts) {
     const index = spec.mounts.findIndex((mount) => posix.resolve("/", mount.target) === target);
     if (kind === "volume" && index < 0) status.imageVolumes.push(target);
+    if (kind === "held") status.heldImageVolumes.push(target);
     if (kind === "special" && index >= 0) status.specialFiles.push(declaredSource(task, index));
     if (hasOptions && declaredSource(task, index) !== "") status.volumesWithOptions.push(declaredSource(task, index));
   }
   return status;
 }
+
+export const pinnedTargets = (task: Task, spec: ContainerSpec): string[] =>
+  spec.mounts.flatMap(({ target }, index) =>
+    task.pinnedVolumes.includes(declaredSource(task, index)) ? posix.resolve("/", target) : [],
+  );
 
 /** Returns the task's pinned or accessed volumes that are gone. Creating its container would create empty ones. */
 export async function missingVolumes(

@@ -325,3 +325,14 @@ test("a client can ask beforehand whether further replicas would wait, also for 
   await remove(world, again);
   assert.equal(wouldWait(again), undefined);
 });
+
+test("a task is told which of its volumes have a pin, also after unpin", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy();
+  assert.deepEqual(world.task(db).pinnedVolumes, ["data"]);
+  await world.control.unpinService(db.id);
+  await world.update(db, force);
+  assert.deepEqual([world.task(db).startCheck, world.task(db).pinnedVolumes], [undefined, ["data"]]);
+  const cache = await world.deploy({ name: "cache", labels: UNPINNED, mounts: [volume("cache")] });
+  assert.deepEqual(world.task(cache).pinnedVolumes, []);
+});

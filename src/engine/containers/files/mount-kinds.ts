@@ -1,10 +1,11 @@
 /** Classifies a container's mounts as volumes, bind mounts, or special files such as sockets, which hold no data. */
 import { stat } from "node:fs/promises";
 import { awaitNetworkFs } from "../../../kernel/mounts/network-fs.ts";
-import type { MountPoint } from "../../store/container-record.ts";
+import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
 import { hasOptionsOrPlugin } from "../../store/volume-record.ts";
 import type { VolumeStore } from "../../store/volumes.ts";
 import type { ContainerMount } from "../../types.ts";
+import { heldPathsOf } from "./image-volumes.ts";
 
 /** A source that cannot be examined counts as an ordinary bind mount. */
 async function classifyBind({ source, target }: MountPoint): Promise<ContainerMount> {
@@ -12,7 +13,8 @@ async function classifyBind({ source, target }: MountPoint): Promise<ContainerMo
   return { target, kind: file && (file.isSocket() || file.isFIFO() || file.isCharacterDevice()) ? "special" : "bind" };
 }
 
-export async function classifyMounts(store: VolumeStore, mounts: readonly MountPoint[]): Promise<ContainerMount[]> {
+export async function classifyMounts(store: VolumeStore, record: ContainerRecord): Promise<ContainerMount[]> {
+  const { mounts } = record;
   const binds = mounts.filter(({ type }) => type === "bind");
   const volumes = mounts.filter(({ type }) => type === "volume");
   await awaitNetworkFs(binds.map(({ source }) => source));
@@ -24,6 +26,7 @@ export async function classifyMounts(store: VolumeStore, mounts: readonly MountP
         hasOptions: hasOptionsOrPlugin(store.find(name)),
       }),
     ),
+    ...heldPathsOf(record).map(({ path }): ContainerMount => ({ target: path, kind: "held" })),
     ...(await Promise.all(binds.map(classifyBind))),
   ];
 }

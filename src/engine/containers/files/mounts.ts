@@ -2,11 +2,12 @@
 import { mkdirSync, statSync } from "node:fs";
 import { posix } from "node:path";
 import { errnoOf, invalid, notImplemented } from "../../../base/errors.ts";
+import { isWithin } from "../../../kernel/mounts/mount-table.ts";
 import type { Image } from "../../../runtime/types.ts";
 import type { ContainerConfig, HostConfig, MountSpec } from "../../request-schemas.ts";
-import { volumeFilesPath, type Volume } from "../../store/volume-record.ts";
-import type { VolumeRequest } from "../../store/volumes.ts";
 import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
+import { type Volume, volumeFilesPath } from "../../store/volume-record.ts";
+import type { VolumeRequest } from "../../store/volumes.ts";
 
 /** The host operations that planning needs. */
 export interface MountHost {
@@ -19,6 +20,8 @@ export interface MountHost {
   provide(source: string, mayMake: boolean): void;
   /** Finds a local image by any of its names. */
   image(ref: string): Image | undefined;
+  /** Whether the image's VOLUMEs below this mount are part of it, instead of anonymous volumes. */
+  holdsImageVolumes?(mount: MountPoint): boolean;
   /** The client's API version predates recursive read-only mounts, so submounts stay writable. */
   readonly flatReadOnly: boolean;
 }
@@ -262,11 +265,16 @@ export function planMounts(
   }
   for (const requested of Object.keys(config.Volumes)) {
     const target = checkTarget(requested, requested);
-    if (!byTarget.has(target))
-      byTarget.set(target, volumeMount(host, { name: "", driver: hostConfig.VolumeDriver }, target, { mode: "" }));
+    const outer = enclosingMount([...byTarget.values()], target);
+    if (outer && (outer.target === target || host.holdsImageVolumes?.(outer))) continue;
+    byTarget.set(target, volumeMount(host, { name: "", driver: hostConfig.VolumeDriver }, target, { mode: "" }));
   }
   return [...byTarget.values()];
 }
+
+/** The innermost mount at or above a path. */
+export const enclosingMount = (mounts: readonly MountPoint[], path: string): MountPoint | undefined =>
+  mounts.filter(({ target }) => isWithin(path, target)).sort((a, b) => b.target.length - a.target.length)[0];
 
 /** Returns a placeholder volume for dry runs of `planMounts`, which must create nothing. */
 export const plannedVolume = ({ name }: VolumeRequest): Volume => ({

@@ -1,17 +1,17 @@
 /**
  * Finds files in running tasks' anonymous volumes, which are lost when the task is replaced. A `VOLUME` in an image
- * becomes an anonymous volume unless something is mounted at exactly that path. A named volume at a parent or child
- * path therefore does not receive those files, although the user may believe so.
+ * becomes an anonymous volume unless something is mounted at exactly that path, or the task was created with a pinned
+ * volume above it. Any other mount at a parent or child path does not receive those files, although the user may believe so.
  */
 import { posix } from "node:path";
 import { isWithin } from "../../../kernel/mounts/mount-table.ts";
-import type { EngineContext } from "../../context.ts";
-import { hasFile } from "../../files/find-file.ts";
-import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
-import type { NestedVolume, WrittenAnonymousVolume } from "../../../swarm/calls/check-calls.ts";
 import { raw, rawOf, rawPath } from "../../../runtime/paths/byte-paths.ts";
 import { lstatIfAny } from "../../../runtime/paths/calls.ts";
 import { findInRoot } from "../../../runtime/paths/open-in-root.ts";
+import type { NestedVolume, WrittenAnonymousVolume } from "../../../swarm/calls/check-calls.ts";
+import type { EngineContext } from "../../context.ts";
+import { hasFile } from "../../files/find-file.ts";
+import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
 import { exceptMountPoints } from "./mount-point-files.ts";
 
 /** Whether a volume comes from the image's `VOLUME`. Anonymous volumes that the service declares are intentional. */

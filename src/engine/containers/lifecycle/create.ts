@@ -3,14 +3,16 @@
  * back, as in Docker: another container may already use them.
  */
 import { isIP } from "node:net";
-import { createTickQueue } from "../../../base/yield.ts";
+import { posix } from "node:path";
 import { cpuPlatform } from "../../../base/cpu-level.ts";
 import { conflict, invalid, messageOf, notFound } from "../../../base/errors.ts";
-import { splitReference } from "../../../base/image-reference.ts";
 import { hexId, shortId } from "../../../base/id.ts";
+import { splitReference } from "../../../base/image-reference.ts";
+import { labelOfGroup } from "../../../base/labels/validate.ts";
 import { formatPlatform, isCompatible, normalPlatform, parsePlatform } from "../../../base/platform.ts";
-import { cgroupVersion } from "../../../kernel/process/cgroup.ts";
+import { createTickQueue } from "../../../base/yield.ts";
 import { awaitNetworkFs } from "../../../kernel/mounts/network-fs.ts";
+import { cgroupVersion } from "../../../kernel/process/cgroup.ts";
 import type { NetworkSpec } from "../../../network/types.ts";
 import { checkParent } from "../../../runtime/cgroups.ts";
 import { runtimeNamed } from "../../../runtime/oci.ts";
@@ -18,29 +20,28 @@ import type { Image } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
 import type { ContainerDefaults } from "../../defaults.ts";
 import { logWithDefaults } from "../../logs/drivers.ts";
-import { requirePlatform } from "../config/platform.ts";
 import type { ContainerConfig, EndpointSettings, HostConfig } from "../../request-schemas.ts";
+import type { Container } from "../../store/container.ts";
+import type { ContainerRecord, MountPoint, NetworkUse } from "../../store/container-record.ts";
 import { NEVER, rfc3339Nano } from "../../time.ts";
 import type { ContainerCreate } from "../../types.ts";
+import { discardUnsupported } from "../config/limits.ts";
+import { commandLine, mergeConfig } from "../config/merge-config.ts";
+import { checkContainerName, randomName } from "../config/names.ts";
+import { requirePlatform } from "../config/platform.ts";
+import { joined, rootfsSpec } from "../config/spec.ts";
+import { refuseConflicts, validateConfig } from "../config/validate.ts";
 import { emitContainer } from "../event-attributes.ts";
-import type { Container } from "../../store/container.ts";
 import { awaitsCopyUp, copyUp } from "../files/copyup.ts";
 import { bindSource, isUnusedDockerRoot, redirectDockerBinds } from "../files/docker-root.ts";
-import { discardUnsupported } from "../config/limits.ts";
-import { checkLinks, parseLink } from "../network/links.ts";
-import { commandLine, mergeConfig } from "../config/merge-config.ts";
+import { heldPathsOf, isImageVolumeHolder, prepareHeldPaths } from "../files/image-volumes.ts";
 import { hostPaths, planMounts, provideSource } from "../files/mounts.ts";
 import { volumeProvider } from "../files/new-volumes.ts";
-import { checkContainerName, randomName } from "../config/names.ts";
+import { storeTask } from "../files/task-files.ts";
+import { checkLinks, parseLink } from "../network/links.ts";
 import { type FindNetwork, findNetworks } from "../network/network-refs.ts";
 import { refuseOverlap } from "../network/subnet-overlap.ts";
-import type { ContainerRecord, MountPoint, NetworkUse } from "../../store/container-record.ts";
 import { removeVolumes } from "./remove.ts";
-import { joined, rootfsSpec } from "../config/spec.ts";
-import { storeTask } from "../files/task-files.ts";
-import { refuseConflicts, validateConfig } from "../config/validate.ts";
-import { labelOfGroup } from "../../../base/labels/validate.ts";
-import { posix } from "node:path";
 
 /** Adds ":latest" to a reference without a tag or digest. */
 function withTag(reference: string): string {
@@ -175,6 +176,8 @@ async function build(
   const lookups = {
     mountsOf: (ref: string) => existing(ctx, ref).record.mounts,
     image: (ref: string) => images.get(ref),
+    holdsImageVolumes: (mount: MountPoint) =>
+      request.task !== undefined && isImageVolumeHolder(ctx, request.task, mount),
     flatReadOnly: request.flatReadOnly ?? false,
   };
   const volume = await volumeProvider(
@@ -246,9 +249,10 @@ async function build(
   try {
     // A plugin's volume is populated at the first start. Until then, another node may have it mounted.
     const isDue = (mount: MountPoint) => mount.copyUp && !mount.driver;
-    const needsLayer = mounts.some(isDue);
+    const needsLayer = mounts.some(isDue) || heldPathsOf(record).length > 0;
     await ctx.runtime.create(rootfsSpec(record), needsLayer ? undefined : recorded.promise);
     await copyUp(ctx, container, isDue);
+    await prepareHeldPaths(ctx, record);
     // Save the record last. After a crash, a container without one was never acknowledged and is cleaned up.
     await ctx.registry.save(container);
     for (const { type, name } of request.task ? mounts : []) if (type === "volume") await ctx.volumes.release(name);

@@ -6,14 +6,15 @@ import type { Reader } from "../../../store/memory.ts";
 import type { StoreChange } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { isAccessTask } from "../../../volumes/access.ts";
+import { isBindPath, pinnableStorageOf } from "../../../volumes/storage.ts";
 import { lostBy } from "../../tasks.ts";
 import { isSameReport } from "../copies/requests.ts";
 import { admitJob } from "../moves/access.ts";
-import { type VolumeHold, holdsAgainst, volumeHolds } from "../moves/holds.ts";
+import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
 import { keptHostnameFor } from "../pins/host-names.ts";
 import { coveredStorage, pinnedBy, stays, staysByDefault } from "../pins/pinned.ts";
 import { allows, pinnedSources, requiredData, requiredVolumes, storedPins, withPins } from "../pins/pins.ts";
-import { hasPinRecords, pinsChangedBy, writePins } from "../pins/records.ts";
+import { hasPinRecords, pinRecordOf, pinsChangedBy, writePins } from "../pins/records.ts";
 import { startCheckFor } from "../pins/start-checks.ts";
 import { admitWriter } from "../writers/admission.ts";
 import { replicasOf } from "../writers/programs.ts";
@@ -31,6 +32,23 @@ export const volumeHoldOn = (view: Reader, task: Task, nodeId: string): VolumeHo
  * not be assigned to the node after all, for example because another writer was placed in the same pass.
  */
 export function assignWithData(
+  tx: Transaction,
+  task: Task,
+  node: Node,
+  wall: number,
+  remarks: PinnedPlacement["remarks"],
+): Partial<Task> | undefined {
+  const fields = admitTask(tx, task, node, wall, remarks);
+  return fields && { ...fields, pinnedVolumes: pinnedVolumesOf(task, tx) };
+}
+
+/** Any pin counts, also that of another or an unpinned service, because all tasks must see the same files in a volume. */
+const pinnedVolumesOf = (task: Task, view: Reader): string[] =>
+  pinnableStorageOf(task).flatMap(({ source, mount }) =>
+    !isBindPath(source) && pinRecordOf(source, view).pins.length > 0 && hasPinRecords(view) ? mount.source : [],
+  );
+
+function admitTask(
   tx: Transaction,
   task: Task,
   node: Node,
