@@ -3,9 +3,11 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { dict, list, str, struct } from "../base/go-json.ts";
 import { isCheckout } from "../base/installation.ts";
-import { isDirectory, namesIn } from "../base/storage/file.ts";
 import { bundledProgram, findProgram } from "../base/process/programs.ts";
+import { isDirectory, namesIn } from "../base/storage/file.ts";
+import { TASK_LABEL } from "../engine/swarm/task-label.ts";
 import { spiFixOf } from "../swarm/manager/overlay/encryption.ts";
+import { heldImageVolumes, IMAGE_VOLUMES_LABEL } from "../swarm/volumes/image-volumes.ts";
 import { isBindPath } from "../swarm/volumes/storage.ts";
 import type { EngineClient } from "./engines/client.ts";
 import { dependentFindings, readDependents } from "./engines/dependents.ts";
@@ -19,7 +21,6 @@ import type { Inventory } from "./inventory.ts";
 import { type DockerSettings, dockerSetting } from "./settings.ts";
 import { confirm, refuse, warn } from "./swarm/findings.ts";
 import type { LocalData, TakeoverFinding } from "./swarm/types.ts";
-import { TASK_LABEL } from "../engine/swarm/task-label.ts";
 
 /** From this release on, a client's plain `volume prune` spares named volumes. */
 const SAFE_PRUNE_SINCE = 23;
@@ -115,5 +116,10 @@ export function localDataOf({ tasks, volumes }: Pick<Inventory, "tasks" | "volum
   return {
     runningTasks: new Set(tasks.map(({ Config }) => Config.Labels[TASK_LABEL] ?? "")),
     isOnThisHost: (source) => (isBindPath(source) ? isData(source) : !isRemote(source)),
+    heldImageVolumes: new Map(
+      volumes
+        .filter(({ Labels }) => IMAGE_VOLUMES_LABEL in Labels)
+        .map(({ Name, Labels }) => [Name, heldImageVolumes(Labels)]),
+    ),
   };
 }

@@ -7,6 +7,7 @@ import { splitHostPort } from "../../base/net/host-port.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { formatSeconds } from "../../base/time/duration.ts";
 import { pollUntil, retryOnError } from "../../base/time/repeat.ts";
+import { schemaPlugin } from "../../swarm/specs/schema-version.ts";
 
 /** A label of the swarm: the host names that its first `hosts add` has yet to promote, so that a second run finishes. */
 export const PENDING_MANAGERS = "skein-hosts.pending-managers";
@@ -28,7 +29,10 @@ const versionShape = struct({ Components: list(struct({ Name: str, Version: str 
 const nodeShape = struct({
   ID: str,
   Spec: struct({ Role: str }),
-  Description: struct({ Hostname: str, Engine: struct({ EngineVersion: str }) }),
+  Description: struct({
+    Hostname: str,
+    Engine: struct({ EngineVersion: str, Plugins: list(struct({ Type: str, Name: str })) }),
+  }),
   Status: struct({ State: str, Addr: str }),
   ManagerStatus: struct({ Leader: bool, Reachability: str, Addr: str }),
 });
@@ -68,6 +72,7 @@ export async function listNodes(manager: EngineAddress) {
     id: node.ID,
     name: node.Description.Hostname,
     version: node.Description.Engine.EngineVersion,
+    schemaVersion: Number(node.Description.Engine.Plugins.find(({ Type }) => Type === schemaPlugin.type)?.Name) || 0,
     address: splitHostPort(ManagerStatus.Addr)?.host || Status.Addr,
     managerAddress: ManagerStatus.Addr,
     isManager: node.Spec.Role === "manager",

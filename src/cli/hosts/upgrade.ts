@@ -13,6 +13,7 @@ import { print } from "../follow.ts";
 import { writeStdout } from "../output.ts";
 import { table } from "../show/table.ts";
 import { isMember, spaceProblems } from "./checks.ts";
+import { defaultPinLines } from "./default-pins.ts";
 import { refuseProblems, type SurveyedHost, surveyHosts } from "./facts.ts";
 import { findSwarm, managerLogin, namesEngine } from "./find-swarm.ts";
 import { installPackage } from "./install.ts";
@@ -162,6 +163,7 @@ export async function upgradeHosts(logins: readonly string[], flags: HostsFlags)
   writeStdout(
     `Swarm: ${swarm.id}\n${packagesText(packages)}\n${table(["HOST", "LOGIN", "ROLE", "VERSION", "STEP"], rows)}\n`,
   );
+  for (const line of upgrades.length > 0 ? await defaultPinLines(swarm) : []) print(line);
   if (flags.dryRun) return;
   if (upgrades.length > 0) {
     print(`Read the changelog first. The swarm's state is saved on ${keeper.name}.`);

@@ -24,6 +24,7 @@ import {
 } from "./skein-only.ts";
 import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
 import type { LocalData, ReturnCheckOptions, TakeoverFinding } from "./types.ts";
+import { hiddenImageVolumes, lostDefaultPins, lostPinsOnWorker } from "./volume-findings.ts";
 
 export async function checkSwarmReturn(
   { skeinDir, unlockKey, local }: ReturnCheckOptions,
@@ -43,7 +44,11 @@ export async function checkSwarmReturn(
     }
     const { objects } = await readSkeinStore(skeinDir, node, true);
     const stranded = local ? localDataFindings(objects.tasksOfNode(identity.cn), local, objects) : [];
-    return [...swarmReturnFindings(objects, identity.cn), ...stranded];
+    return [
+      ...swarmReturnFindings(objects, identity.cn),
+      ...hiddenImageVolumes(objects.all("task"), local, objects),
+      ...stranded,
+    ];
   } catch (error) {
     const remedy =
       "for a locked swarm, give the key that `docker swarm unlock-key` shows; else wait until `docker info` shows this node as active";
@@ -63,6 +68,7 @@ function workerFindings(skeinDir: string, local: LocalData | undefined): Takeove
     ...exclusiveDevices(task, remedy),
     ...task.networks.flatMap(({ network }) => (network ? skeinOnlyInNetwork(network, remedy) : [])),
   ]);
+  findings.push(...lostPinsOnWorker(tasks), ...hiddenImageVolumes(tasks, local));
   if (local) findings.push(...localDataFindings(tasks, local));
   return [...new Map(findings.map((finding) => [JSON.stringify(finding), finding])).values()];
 }
@@ -82,6 +88,7 @@ export function swarmReturnFindings(objects: Reader, ownId: string): TakeoverFin
       return [...skeinOnlyInTask(newTask(slot, [], { cluster, wall: 0 })), ...jobThatWouldStart(service, objects)];
     }),
     ...objects.all("service").flatMap(pinByCommand),
+    ...lostDefaultPins(objects),
     ...lostAlerts(objects),
     ...objects.all("task").flatMap((task) => (isLiveTask(task) ? exclusiveDevices(task) : [])),
     ...held.map((task) =>

@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { messageOf } from "../../base/errors.ts";
+import { announceDefaultPins } from "../../swarm/manager/data/pins/announcement.ts";
 import { unlockKeyOf } from "../../swarm/manager/keys/autolock.ts";
 import { requiredEncryptionOf, spiFixFor } from "../../swarm/manager/overlay/encryption.ts";
 import { supportedVersionOf } from "../../swarm/store/etcd/version.ts";
@@ -15,7 +16,7 @@ import { type DockerNode, readDockerNode } from "./import.ts";
 import { localDataFindings } from "./local-data.ts";
 import { skeinMembership } from "./skein-node.ts";
 import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
-import type { TakeoverFinding, SwarmCheckOptions } from "./types.ts";
+import type { SwarmCheckOptions, TakeoverFinding } from "./types.ts";
 import { unsupportedObjects } from "./unsupported.ts";
 
 const foreignNames: Readonly<Record<string, string>> = { volume: "cluster volume" };
@@ -114,6 +115,9 @@ async function managerFindings(
       refuse(`network ${nameIn(network)}`, `it is encrypted, and ${why}`, "use a kernel with ESP and AES-GCM"),
     );
   }
+  findings.push(
+    ...announceDefaultPins(objects.all("service")).map(({ change, remedy }) => warn("swarm", change, remedy)),
+  );
   if (local) findings.push(...localDataFindings(objects.tasksOfNode(nodeId), local, objects, true));
   for (const node of objects.all("node")) {
     const fix = encrypted.length > 0 && node.id !== nodeId && spiFixFor(node);

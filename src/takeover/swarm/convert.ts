@@ -14,9 +14,9 @@ import {
 import { UNLOCK_SUBSYSTEM } from "../../swarm/manager/keys/autolock.ts";
 import { isDirty } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { isDesiredRunning, isOver, stateOf } from "../../swarm/manager/tasks.ts";
+import { decodeTmpfsOptions } from "../../swarm/specs/tmpfs-options.ts";
 import { ObjectTables, type Reader } from "../../swarm/store/memory.ts";
 import { objectKinds, withVersion } from "../../swarm/store/objects.ts";
-import { decodeTmpfsOptions } from "../../swarm/specs/tmpfs-options.ts";
 import type { SwarmSummary } from "./types.ts";
 
 const DOCKER_UNLOCK_SUBSYSTEM = "swarm-manager";
@@ -122,6 +122,8 @@ export function swarmStateForDocker(source: Reader, index: bigint, dockerVersion
         proofs: undefined,
         rollout: undefined,
         skipped: undefined,
+        readsPinnedVolume: false,
+        volumesWithOptions: [],
       },
       index,
     );

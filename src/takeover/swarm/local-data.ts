@@ -1,8 +1,9 @@
 /** Finds the tasks of this node whose replacements could start on another node, without their data. Pure. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { stays } from "../../swarm/manager/data/pins/pinned.ts";
 import { constraintsOf, meets } from "../../swarm/manager/scheduler/constraints.ts";
-import { nodeStorageOf, storageName } from "../../swarm/volumes/storage.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
+import { nodeStorageOf, storageName } from "../../swarm/volumes/storage.ts";
 import { confirm, warn } from "./findings.ts";
 import type { LocalData, TakeoverFinding } from "./types.ts";
 
@@ -10,7 +11,7 @@ import type { LocalData, TakeoverFinding } from "./types.ts";
  * Whether placement constraints keep the task on its node. Only a manager knows the other nodes, and the constraints
  * that were added since the task was created.
  */
-function isPinned(task: Task, objects: Reader | undefined): boolean {
+export function isKeptByConstraints(task: Task, objects: Reader | undefined): boolean {
   const constraints = constraintsOf(objects?.get("service", task.serviceId)?.spec?.task ?? task.spec) ?? [];
   if (objects) return !objects.all("node").some((node) => node.id !== task.nodeId && meets(node, constraints));
   return constraints.some(({ key, equal }) => equal && /^node\.(id|hostname)$/i.test(key));
@@ -27,7 +28,11 @@ export function localDataFindings(
   followsData = false,
 ): TakeoverFinding[] {
   return tasks.flatMap((task) => {
-    if (!runningTasks.has(task.id) || task.slot === 0n || task.jobIteration || isPinned(task, objects)) return [];
+    if (!runningTasks.has(task.id) || task.slot === 0n || task.jobIteration || isKeptByConstraints(task, objects))
+      return [];
+    // Pinned services have findings of their own.
+    const service = objects?.get("service", task.serviceId);
+    if (service ? stays(service) : task.startCheck) return [];
     const local = nodeStorageOf(task).filter(({ source, writable }) => writable && isOnThisHost(source));
     if (local.length === 0) return [];
     const name = task.serviceAnnotations?.name ?? task.serviceId;

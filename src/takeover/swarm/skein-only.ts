@@ -31,7 +31,9 @@ function labelFindings(
   remedy: (label: string) => string,
 ): TakeoverFinding[] {
   const own = Object.keys(labels).filter((label) => label.startsWith("skein."));
-  return own.sort().map((label) => {
+  return own.sort().flatMap((label) => {
+    // This value asks for what Docker does anyway.
+    if (label === "skein.placement.stay" && labels[label] === "false") return [];
     const known = findLabel(label);
     // An unknown label may belong to a later version of Skein, so assume that it matters.
     const consequence = known ? known.underDocker : "would run it differently";

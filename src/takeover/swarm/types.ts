@@ -50,6 +50,8 @@ export interface LocalData {
   readonly runningTasks: ReadonlySet<string>;
   /** Whether a volume or a host path holds data that other nodes lack. */
   readonly isOnThisHost: (source: string) => boolean;
+  /** The volumes that hold the files of images' VOLUMEs, with the paths of those. */
+  readonly heldImageVolumes?: ReadonlyMap<string, readonly string[]>;
 }
 
 export interface SwarmCheckOptions extends SwarmLocation {

@@ -6,8 +6,10 @@ import {
   ClusterSchema,
   NetworkSchema,
   NodeSchema,
+  PinRecordSchema,
   SecretSchema,
   ServiceSchema,
+  StartCheckSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   type ContainerSpecSchema,
@@ -21,12 +23,14 @@ import {
   NodeStatus_State,
   TaskState,
   TaskStatusSchema,
+  UpdateConfig_UpdateOrder,
   UpdateStatus_UpdateState,
   VersionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
+import { announceDefaultPins } from "../../../src/swarm/manager/data/pins/announcement.ts";
 import { unlockKeyOf } from "../../../src/swarm/manager/keys/autolock.ts";
 import { newTask } from "../../../src/swarm/manager/orchestrator/tasks/task.ts";
+import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
 import { ObjectTables, type Reader } from "../../../src/swarm/store/memory.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { swarmReturnFindings } from "../../../src/takeover/swarm/check-return.ts";
@@ -37,6 +41,7 @@ import { checkSameObjects, fillStore, loadObjects } from "../../../src/takeover/
 import { swarmHealth } from "../../../src/takeover/swarm/swarm-health.ts";
 import type { TakeoverFinding } from "../../../src/takeover/swarm/types.ts";
 import { unsupportedObjects } from "../../../src/takeover/swarm/unsupported.ts";
+import { hiddenImageVolumes, lostPinsOnWorker } from "../../../src/takeover/swarm/volume-findings.ts";
 
 const NOW = 1_800_000_000_000;
 const self = { nodeId: "m", addr: "192.0.2.1:2377" };
@@ -329,7 +334,8 @@ test("a task with local data needs consent unless it cannot leave its node", () 
     const runtime = container({ mounts: [{ type: Mount_Type.VOLUME, source: name, target: "/data" }] });
     addService(objects, name, ["m"], { task: { runtime, placement: { constraints } }, ...more });
   };
-  add("free", []);
+  add("free", [], { annotations: { name: "free", labels: { "skein.placement.stay": "false" } } });
+  add("pinned", []);
   add("named", ["node.hostname==m"]);
   add("role", ["node.role==manager"]);
   add("nfs", []);
@@ -340,7 +346,11 @@ test("a task with local data needs consent unless it cannot leave its node", () 
     isOnThisHost: (source: string) => source !== "nfs",
   };
   const objectsOf = (findings: TakeoverFinding[]) => findings.map(({ verdict, object }) => `${verdict} ${object}`);
-  assert.deepEqual(objectsOf(localDataFindings(tasks, local)), ["confirm service free", "confirm service role"]);
+  assert.deepEqual(objectsOf(localDataFindings(tasks, local)), [
+    "confirm service free",
+    "confirm service pinned",
+    "confirm service role",
+  ]);
   assert.deepEqual(objectsOf(localDataFindings(tasks, local, objects)), ["confirm service free"]);
   assert.deepEqual(objectsOf(localDataFindings(tasks, local, objects, true)), ["warn service free"]);
   assert.match(
@@ -372,4 +382,83 @@ test("a paused update asks for a rollback, and needs consent if its old tasks ru
     paused.map(({ verdict, remedy }) => `${verdict} ${remedy}`),
     ["confirm run `docker service rollback on-m` first", "warn run `docker service rollback on-w` first"],
   );
+});
+
+const mounting = (source: string, more: object = {}, constraints: string[] = []) => ({
+  task: {
+    runtime: container({ mounts: [{ type: Mount_Type.VOLUME, source, target: "/db", ...more }] }),
+    placement: { constraints },
+  },
+});
+const labelled = (name: string, labels: Record<string, string>) => ({ annotations: { name, labels } });
+
+function storeWithVolumes(): ObjectTables {
+  const objects = dockerStore();
+  const update = { order: UpdateConfig_UpdateOrder.START_FIRST };
+  const nfs = { volumeOptions: { driverConfig: { options: { type: "nfs" } } } };
+  addService(objects, "db", ["w"], mounting("data"));
+  addService(objects, "cluster", ["m", "w"], mounting("member"));
+  addService(objects, "site", ["m"], { ...mounting("uploads", {}, ["node.hostname==m"]), update });
+  addService(objects, "nginx", ["m"], { ...mounting("uploads", { readonly: true }), update });
+  addService(objects, "cache", ["w"], {
+    ...mounting("cache"),
+    ...labelled("cache", { "skein.placement.stay": "false" }),
+    update,
+  });
+  addService(objects, "shared", ["w"], { ...mounting("nfs", nfs), update });
+  addService(objects, "agent", ["m", "w"], { ...mounting("state"), mode: { case: "global", value: {} } });
+  return objects;
+}
+
+test("the takeover lists the services that will be pinned or updated stop-first, and touches no task", async () => {
+  const objects = storeWithVolumes();
+  assert.deepEqual(
+    announceDefaultPins(objects.all("service")).map(({ change }) => change.match(/will be (\w+).*: (.*)/)?.slice(1)),
+    [
+      ["pinned", "cluster, db, nginx, site"],
+      ["updated", "site"],
+    ],
+  );
+  assert.deepEqual(announceDefaultPins([]), []);
+  assert.deepEqual(await dryRun(fromDocker(objects, self), "c", NOW), []);
+});
+
+test("going back, default pins are one confirmation in a swarm, and no finding on one host", () => {
+  const objects = storeWithVolumes();
+  objects.put("pin", create(PinRecordSchema, { id: "p", source: "data", pins: [{ source: "data", nodeId: "w" }] }));
+  assert.match(
+    lines(swarmReturnFindings(objects, "m")).join("\n"),
+    /^confirm swarm: Docker has no pins.*: cluster, db$/,
+  );
+  assert.deepEqual(swarmStateForDocker(objects, 901n, "28.5.2").all("pin"), []);
+  const checked = objects
+    .tasksOfNode("m")
+    .filter(({ slot }) => slot > 0n)
+    .map((task) => ({ ...task, startCheck: create(StartCheckSchema) }));
+  assert.match(lines(lostPinsOnWorker(checked)).join("\n"), /^confirm swarm: .*: cluster, nginx$/);
+  objects.remove("node", "w");
+  assert.deepEqual(swarmReturnFindings(objects, "m"), []);
+});
+
+test("going back refuses a service whose volume holds its image's VOLUME, until that path has a mount", () => {
+  const objects = dockerStore();
+  const report = (id: string, heldImageVolumes: string[]) => {
+    const status = create(TaskStatusSchema, { state: TaskState.RUNNING, mounts: { heldImageVolumes } });
+    objects.put("task", { ...(objects.get("task", id) ?? assert.fail()), status });
+  };
+  addService(objects, "running", ["w"], mounting("remote"));
+  report("running-w", ["/db/data"]);
+  addService(objects, "other-image", ["m"], mounting("data"));
+  report("other-image-m", []);
+  addService(objects, "stopped", [], mounting("data"));
+  const mounts = ["/db", "/db/data"].map((target) => ({ type: Mount_Type.VOLUME, source: "data", target }));
+  addService(objects, "corrected", [], { task: { runtime: container({ mounts }) } });
+  const heldImageVolumes = new Map(["data", "unused"].map((name) => [name, ["/db/data"]]));
+  const local = { runningTasks: new Set<string>(), isOnThisHost: () => true, heldImageVolumes };
+  const findings = hiddenImageVolumes(objects.all("task"), local, objects);
+  assert.deepEqual(
+    findings.map(({ verdict, object }) => `${verdict} ${object}`),
+    ["refuse service running", "refuse service stopped", "confirm volume unused"],
+  );
+  assert.match(findings[0]?.remedy ?? "", /source=remote,target=\/db\/data,volume-subpath=data /);
 });
