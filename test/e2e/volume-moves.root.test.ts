@@ -291,9 +291,12 @@ test("a drain moves a database once its port is free and its nested volume is re
   const mounts =
     "--mount src=plain,dst=/srv --mount src=shared,dst=/usr/share --publish mode=host,published=5433,target=5432";
   const serve = "sed s,/data,/srv/data,g /usr/bin/serve >/tmp/serve; exec sh /tmp/serve";
+  // Only a task that was created before its pin has an anonymous volume below its own.
   await lab.ok(
     "manager",
-    ...`${create} --name plain --user nobody --constraint node.role==worker ${mounts} nested`.split(" "),
+    ...`${create} --name plain --label skein.placement.stay=false --user nobody --constraint node.role==worker ${mounts} nested`.split(
+      " ",
+    ),
     "sh",
     "-c",
     serve,
@@ -308,7 +311,9 @@ test("a drain moves a database once its port is free and its nested volume is re
     );
   await shows("plain", /Running/);
   const row = await query(source, "insert into acks values (gen_random_uuid()) returning id");
-  await manager(`service update -d --no-resolve-image --constraint-rm node.hostname==${source} plain`);
+  await manager(
+    `service update -d --no-resolve-image --constraint-rm node.hostname==${source} --label-rm skein.placement.stay plain`,
+  );
   const container = await containerOn(source, "plain");
   const rival = await lab.ok(target, "run", "-d", "-p", "5433:1", await imageId(), "sleep", "9999");
 

@@ -207,3 +207,24 @@ test("a service on an external volume with options spreads and fails over", asyn
   await sh(`docker node update --availability drain ${home} && docker service scale -d nas_app=2`);
   await eventually("both replicas have left", async () => !(await nodesOf("nas_app", 2)).includes(home as string));
 });
+
+test("an image's VOLUME below a volume keeps its files through a restart, a move and unpin", async () => {
+  for (const host of hosts) {
+    await lab.ok(host, "create", "--name", "template", POSTGRES_IMAGE, "true");
+    await lab.ok(host, "commit", "--change", "VOLUME /srv/data", "template", "nested");
+  }
+  await sh("docker node update --availability active worker-1 && docker node update --availability active worker-2");
+  await deploy("nest", { app: { ...box, image: "nested", command: "sleep 9007", volumes: ["data:/srv"] } });
+  const [home] = await nodesOf("nest_app");
+  await sh("docker exec nest_app.1 sh -c 'echo rows >/srv/data/file'");
+  for (const command of [
+    "docker service update -q --no-resolve-image --force nest_app",
+    `skein service move nest_app ${home === "worker-1" ? "worker-2" : "worker-1"}`,
+    "skein service unpin nest_app && docker service update -q --no-resolve-image --force nest_app",
+  ]) {
+    await sh(command);
+    await nodesOf("nest_app");
+    assert.equal((await sh("docker exec nest_app.1 cat /srv/data/file")).trim(), "rows", command);
+  }
+  await removeStack("nest");
+});

@@ -68,8 +68,8 @@ test("a container on an overlay network returns once its drained node is active"
   );
 });
 
-test("the manager's unpinned database stays with its data", async () => {
+test("the manager's database is announced as pinned, and stays with its data", async () => {
   await createOn("m", "ledger");
-  assert.match(await convert(lab, "m", "run"), /^warn +service ledger: a drain would move it away from volume ledger/m);
+  assert.match(await convert(lab, "m", "run"), /^warn +swarm: these services will be pinned.*: ledger/m);
   await hasStarted("m", "ledger", 2);
 });

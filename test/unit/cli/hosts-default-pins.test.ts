@@ -7,6 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { defaultPinLines } from "../../../src/cli/hosts/default-pins.ts";
+import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 
 const service = (Name: string, Type: string, Source: string, Order: string) => ({
   ID: Name,
@@ -35,7 +36,7 @@ test("the services are listed while a manager lacks default pins", async () => {
       manager: { kind: "unix", path },
       nodes: nodes.map(([isManager, schemaVersion]) => ({ isManager, schemaVersion })),
     });
-  const text = (await linesFor([true, 1], [true, 0])).join("\n");
+  const text = (await linesFor([true, SCHEMA_VERSION], [true, 0])).join("\n");
   assert.match(text, /will be pinned.*: db, site\n.*stay=false.*\n.*stop-first.*: site\n.*writers=multiple/);
-  assert.deepEqual(await linesFor([true, 1], [false, 0]), []);
+  assert.deepEqual(await linesFor([true, SCHEMA_VERSION], [false, 0]), []);
 });

@@ -8,6 +8,7 @@ import { Mount_Type } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { endDeletedVolume } from "../../../src/swarm/manager/data/pins/deleted-volumes.ts";
 import { allPins, writePins } from "../../../src/swarm/manager/data/pins/records.ts";
+import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
@@ -51,7 +52,7 @@ for (const [what, { pin, report, hasService, isReleased }, outcome] of cases) {
     await store.update((tx) => {
       tx.create(
         "cluster",
-        create(ClusterSchema, { id: "c", schemaVersion: 1, releasedVolumes: isReleased ? pins : [] }),
+        create(ClusterSchema, { id: "c", schemaVersion: SCHEMA_VERSION, releasedVolumes: isReleased ? pins : [] }),
       );
       tx.create("node", create(NodeSchema, { id: "n1", description: { hostname: "host-a" } }));
       if (hasService) tx.create("service", create(ServiceSchema, { id: "db", spec }));

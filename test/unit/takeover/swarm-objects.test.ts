@@ -426,10 +426,8 @@ test("the takeover lists the services that will be pinned or updated stop-first,
 test("going back, default pins are one confirmation in a swarm, and no finding on one host", () => {
   const objects = storeWithVolumes();
   objects.put("pin", create(PinRecordSchema, { id: "p", source: "data", pins: [{ source: "data", nodeId: "w" }] }));
-  assert.match(
-    lines(swarmReturnFindings(objects, "m")).join("\n"),
-    /^confirm swarm: Docker has no pins.*: cluster, db$/,
-  );
+  const obstacles = () => swarmReturnFindings(objects, "m").filter(({ verdict }) => verdict !== "warn");
+  assert.match(lines(obstacles()).join("\n"), /^confirm swarm: Docker has no pins.*: cluster, db$/);
   assert.deepEqual(swarmStateForDocker(objects, 901n, "28.5.2").all("pin"), []);
   const checked = objects
     .tasksOfNode("m")
@@ -437,7 +435,7 @@ test("going back, default pins are one confirmation in a swarm, and no finding o
     .map((task) => ({ ...task, startCheck: create(StartCheckSchema) }));
   assert.match(lines(lostPinsOnWorker(checked)).join("\n"), /^confirm swarm: .*: cluster, nginx$/);
   objects.remove("node", "w");
-  assert.deepEqual(swarmReturnFindings(objects, "m"), []);
+  assert.deepEqual(obstacles(), []);
 });
 
 test("going back refuses a service whose volume holds its image's VOLUME, until that path has a mount", () => {
