@@ -33,6 +33,8 @@ export class SimCluster {
   readonly network = new SimNetwork((name) => this.host(name).isOnline);
   readonly hosts: readonly SimHost[];
   readonly log: string[] = [];
+  /** What the invariants have written to each volume, by its identity in `SimMachine.volumes`. */
+  readonly tokens = new Map<symbol | undefined, Set<object>>();
   /** Exceptions that nothing should have thrown. */
   readonly errors: unknown[] = [];
   /** Each commit as a whole, and then each of its `changes`. */

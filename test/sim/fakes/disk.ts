@@ -127,8 +127,10 @@ export class SimDisk implements contract.VolumeTransfers {
   /** Returns a function that puts the volume as it is now on a disk, with its record. */
   snapshot(name: string): (disk: SimDisk) => void {
     const [rows, record] = [this.rowsOf(name), this.recordOf(name)];
+    const tokens = [...(this.#cluster.tokens.get(this.host.machine.volumes.get(name)) ?? [])];
     return (disk) => {
       const content = Symbol("clone");
+      this.#cluster.tokens.set(content, new Set(tokens));
       disk.host.machine.volumes.set(name, content);
       disk.rows.set(content, rows);
       disk.tombstones.delete(name);

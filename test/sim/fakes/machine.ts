@@ -4,8 +4,8 @@ import { conflict, invalid, notFound } from "../../../src/base/errors.ts";
 import { hexId } from "../../../src/base/id.ts";
 import type { Clock } from "../../../src/base/time/clock.ts";
 import type { ContainerCreate, ContainerStatus } from "../../../src/engine/types.ts";
-import type { DataIdentity } from "../../../src/swarm/volumes/transfers.ts";
 import type { TaskGeneration } from "../../../src/network/types.ts";
+import type { DataIdentity } from "../../../src/swarm/volumes/transfers.ts";
 import { HostImages } from "./image-store.ts";
 import type { SimImage } from "./registry.ts";
 
@@ -68,6 +68,9 @@ export const NESTED_PATH = "/data/db";
 /** The volume plugin. All hosts that have it reach the same data through it. */
 export const PLUGIN = "share";
 export const hasPlugin = (host: string): boolean => host !== "m2";
+
+/** Every host has this volume with the options of an NFS export. A spec that mounts it says nothing of them. */
+export const EXTERNAL_VOLUME = "nas";
 
 export class SimMachine {
   /** How long the engine takes to answer a search for volumes. */
@@ -159,7 +162,8 @@ export class SimMachine {
         if (!hasPlugin(this.name)) throw notFound(`plugin "${PLUGIN}" not found`);
         return { ...mount, kind: "plugin" };
       }
-      if (VolumeOptions?.DriverConfig?.Options.type === "nfs") return { ...mount, kind: "nfs" };
+      if (VolumeOptions?.DriverConfig?.Options.type === "nfs" || Source === EXTERNAL_VOLUME)
+        return { ...mount, kind: "nfs" };
       return { ...mount, kind: Source ? "volume" : "anonymous" };
     });
     const implied = image.volumes.filter((path) => !hostConfig.Mounts.some(({ Target }) => Target === path));

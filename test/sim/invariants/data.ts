@@ -3,9 +3,27 @@ import { isDeepStrictEqual } from "node:util";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimContainer, SimMount } from "../fakes/machine.ts";
-import { allOf, hasFailed, type Invariant, isPlaced, type Observer, stateOf, taskName } from "./observer.ts";
-import { fits, isStateful, mountSourceOf, neverRestarts, recentTasksOn, taskLabelsIn, wasJustWanted } from "./specs.ts";
 import { hasSingleWriter } from "../scenario/workload.ts";
+import {
+  allOf,
+  hasFailed,
+  type Invariant,
+  isPlaced,
+  type Observer,
+  REACTION_MS,
+  stateOf,
+  taskName,
+} from "./observer.ts";
+import {
+  fits,
+  isStateful,
+  mountSourceOf,
+  mountSourcesOf,
+  neverRestarts,
+  recentTasksOn,
+  taskLabelsIn,
+  wasJustWanted,
+} from "./specs.ts";
 
 const isRemote = (kind: SimMount["kind"]): boolean => kind === "nfs" || kind === "plugin";
 
@@ -77,84 +95,58 @@ const managersAwaitTheWriter: Invariant = (swarm, fail) =>
 
 export const oneWriter = allOf(writersDoNotOverlap, managersAwaitTheWriter);
 
-const volumeOf = (container: SimContainer | undefined, ...kinds: SimMount["kind"][]) =>
-  container?.mounts.find(({ kind, writable }) => kinds.includes(kind) && writable)?.source;
-
-/** A slot gives up its node after this many failures. */
+/** The scheduler avoids a node after this many failures of a service. */
 const MAX_FAILURES = 5;
 
-/**
- * The nodes of which one has the data of the task's slot; none if it has no data yet. The data is where the slot last ran.
- * By the model's limits, that is in doubt after a start that was not confirmed in time, or that may have been a failing release's.
- * A cancelled successor does not count, because its predecessor continued to run.
- */
-function homesOf(swarm: Observer, task: Task): string[] {
-  const homes = new Set<string>();
-  let [hasData, failures] = [false, 0];
-  for (const one of swarm.neighboursOf(task).before) {
-    const container = swarm.containers.get(one.id);
-    const { running, givenUp } = swarm.timesOf(one);
-    const hasRun =
-      running < Math.min(swarm.decidedSince, homes.size > 0 ? givenUp : Infinity) &&
-      volumeOf(container, "volume") !== undefined;
-    const isRemoved =
-      one.desiredState === TaskState.REMOVE || (stateOf(one) === TaskState.ORPHANED && neverRestarts(one));
-    const isSameSlot = !isRemoved && mountSourceOf(one) === mountSourceOf(task) && !swarm.predatesRestore(one);
-    const wasCancelled = swarm
-      .neighboursOf(one)
-      .before.some((old) => swarm.timesOf(old).givenUp > swarm.timesOf(one).givenUp);
-    const isCertain =
-      hasRun &&
-      (homes.size === 0 ||
-        (failures < MAX_FAILURES && !wasCancelled && !(asksForStartFirst(swarm, one) && hasFailed(one))));
-    if (isCertain && isSameSlot) homes.clear();
-    if (container && !(hasData && wasCancelled)) homes.add(one.nodeId);
-    hasData = isSameSlot && (hasData || isCertain);
-    failures += Number(hasFailed(one));
-  }
-  return hasData ? [...homes] : [];
+/** The task that this one replaces: the last one to be given up of those that had a node. */
+function predecessorOf(swarm: Observer, task: Task): Task | undefined {
+  const { before } = swarm.neighboursOf(task);
+  const ofSlot = before.slice(before.findLastIndex(({ desiredState }) => desiredState === TaskState.REMOVE) + 1);
+  const placed = ofSlot.filter(({ nodeId }) => nodeId !== "");
+  const last = Math.max(...placed.map((other) => swarm.timesOf(other).givenUp));
+  const [predecessor, another] = placed.filter((other) => swarm.timesOf(other).givenUp === last);
+  return another ? undefined : predecessor;
 }
 
-/** The list under "Staying with a volume" in `docs/reference/volumes.md`. */
-function mayLeave(swarm: Observer, task: Task, home: string): boolean {
+/** The list under "Without a pin" in `docs/reference/volumes.md`. */
+function mayLeave(swarm: Observer, task: Task, predecessor: Task): boolean {
   const { before } = swarm.neighboursOf(task);
-  const isStartFirst = asksForStartFirst(swarm, task);
-  if (!fits(swarm, task, home, (other) => isStartFirst || !before.includes(other))) return true;
-  if (before.filter((one) => one.nodeId === home && hasFailed(one)).length >= MAX_FAILURES) return true;
-  if (
-    before.some(
-      (one) =>
-        one.nodeId === home && swarm.timesOf(one).givenUp > swarm.timesOf(task).created && wasJustWanted(swarm, one),
-    )
-  )
-    return true;
-  const isForced = (task.spec?.forceUpdate ?? 0n) > (before.at(-1)?.spec?.forceUpdate ?? 0n);
+  const home = predecessor.nodeId;
+  if (task.startFirst || swarm.timesOf(predecessor).givenUp > swarm.timesOf(task).created) return true;
+  if (!fits(swarm, task, home, (other) => !before.includes(other))) return true;
+  const failures = swarm.historyOf(task.serviceId).filter((other) => other.nodeId === home && hasFailed(other));
+  if (failures.length >= MAX_FAILURES) return true;
+  const isHeld = swarm.volumeMoves
+    .since("", swarm.decidedSince)
+    .some((moves) => moves?.some(({ volumes }) => volumes.includes(mountSourceOf(task))));
+  const isForced = (task.spec?.forceUpdate ?? 0n) > (predecessor.spec?.forceUpdate ?? 0n);
   const keepsVolume = (other: Task) =>
     other.serviceId === task.serviceId &&
     other.slot !== task.slot &&
     mountSourceOf(other) === mountSourceOf(task) &&
     wasJustWanted(swarm, other);
-  return isForced && recentTasksOn(swarm, home).some(keepsVolume);
+  return isHeld || (isForced && recentTasksOn(swarm, home).some(keepsVolume));
 }
 
+/** Without a pin, a stop-first replacement prefers the node of the task that it replaces, and reports leaving its data. */
 export const slotsFollowTheirData: Invariant = (swarm, fail) =>
   swarm.onAssignment((task) => {
-    const homes = isStateful(task) && !swarm.intentOf(task).definition.mode ? homesOf(swarm, task) : [];
-    const wasMovedHere = swarm.volumeMoves
-      .since("", 0)
-      .flat()
-      .some((move) => move?.targetNodeId === task.nodeId);
-    const isPinnedHere = swarm.view
-      .all("cluster")[0]
-      ?.volumePins.some((pin) => pin.nodeId === task.nodeId && pin.moved);
-    if (homes.length === 0 || wasMovedHere || (isPinnedHere && swarm.cluster.host(task.nodeId).nodeIds.length > 1))
+    const predecessor = isStateful(task) && !swarm.intentOf(task).definition.mode && predecessorOf(swarm, task);
+    if (!predecessor || swarm.predatesRestore(predecessor) || swarm.timesOf(predecessor).running >= swarm.decidedSince)
       return;
-    const what = `${taskName(task)} is placed on ${task.nodeId}, and volume ${mountSourceOf(task)} is on ${homes.join(" or ")}`;
-    if (homes.includes(task.nodeId))
-      return homes.length === 1 && task.volumeWarning !== "" && fail(`${what}, but it reports: ${task.volumeWarning}`);
-    if (task.volumeWarning === "") return fail(`${what}, but nothing reports that`);
-    const isPinned = swarm.recentServices(task.serviceId).some((service) => swarm.intentOf(service).definition.stay);
-    if (!isPinned && !homes.some((home) => mayLeave(swarm, task, home))) fail(`${what}, which could take it`);
+    if (stateOf(predecessor) === TaskState.ORPHANED && neverRestarts(predecessor)) return;
+    const versions = swarm.services.since(task.serviceId, swarm.timesOf(task).created - REACTION_MS);
+    if (versions.some((service) => service && swarm.intentOf(service).definition.stay)) return;
+    const data = swarm.containers
+      .get(predecessor.id)
+      ?.mounts.find(({ kind, writable }) => writable && (kind === "volume" || kind === "bind"));
+    if (!data || !mountSourcesOf(task).includes(data.source)) return;
+    const what = `${taskName(task)} is placed on ${task.nodeId}, and its predecessor had ${data.source} on ${predecessor.nodeId}`;
+    if (task.nodeId === predecessor.nodeId)
+      return task.volumeWarning.startsWith("data left") && fail(`${what}, but it reports: ${task.volumeWarning}`);
+    if (task.volumeWarning === "" && !swarm.didSince(0, "move", "move volumes off"))
+      return fail(`${what}, but nothing reports that`);
+    if (!mayLeave(swarm, task, predecessor)) fail(`${what}, which could take it`);
   });
 
 export const oneCopyCanBeMounted: Invariant = ({ cluster }, fail) =>

@@ -24,6 +24,7 @@ import * as starts from "./starts.ts";
 import * as stops from "./stops.ts";
 import * as updateChecks from "./update-checks.ts";
 import * as updates from "./updates.ts";
+import * as volumes from "./volumes.ts";
 import * as waits from "./waits.ts";
 import * as writes from "./writes.ts";
 
@@ -52,6 +53,7 @@ export const invariants: Record<string, Invariant> = {
   ...trial,
   ...updateChecks,
   ...updates,
+  ...volumes,
   ...waits,
   ...writes,
 };

@@ -38,8 +38,9 @@ export const millisecondsOf = (duration: Duration | undefined, otherwise: number
 export const containerSpecOf = (spec: TaskSpec | undefined) =>
   spec?.runtime.case === "container" ? spec.runtime.value : undefined;
 export const releaseIn = (spec: TaskSpec | undefined) => containerSpecOf(spec)?.env[0];
-export const mountSourceOf = ({ spec, slot }: Task): string =>
-  containerSpecOf(spec)?.mounts[0]?.source.replace("{{.Task.Slot}}", String(slot)) ?? "";
+export const mountSourcesOf = ({ spec, slot }: Task): string[] =>
+  containerSpecOf(spec)?.mounts.map(({ source }) => source.replace("{{.Task.Slot}}", String(slot))) ?? [];
+export const mountSourceOf = (task: Task): string => mountSourcesOf(task)[0] ?? "";
 export const zoneOf = (node: Node | undefined) => node?.spec?.annotations?.labels.zone;
 export const restartDelayOf = ({ spec }: Task): number => millisecondsOf(spec?.restart?.delay, 5_000);
 export const neverRestarts = ({ spec }: Task): boolean =>

@@ -2,6 +2,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
+import { remediesIn } from "../scenario/advice.ts";
 import {
   awaitsImage,
   hasFailed,
@@ -121,6 +122,36 @@ export const waitsAreShown: Invariant = (swarm, fail) => {
           `${taskName(task)} waits as ${TaskState[stateOf(task)]} on ${task.nodeId || "no node"} without a reason`,
       );
   swarm.onLasting(20_000, find, fail);
+};
+
+/** The waits that end when the swarm's nodes or services are ready, or that other invariants check. */
+const endsByItself =
+  /^no suitable node|^waiting for (?:removed )?node|^waiting for job|skein\.after|the search|restore|being moved/;
+
+/** A task that waits for the sake of its data names a command or a label, and each of them ends that wait. */
+export const waitsForDataCanBeEnded: Invariant = (swarm, fail) => {
+  const isPending = (task: Task | undefined) => task && isLive(task) && stateOf(task) === TaskState.PENDING;
+  const lacksAdvice = (task: Task) =>
+    isPending(task) &&
+    swarm.intentOf(task).definition.stay &&
+    !endsByItself.test(reasonOf(task)) &&
+    remediesIn(reasonOf(task)).length === 0;
+  const describe = (task: Task) => `${taskName(task)} does not say how to end this: ${reasonOf(task)}`;
+  swarm.onLasting(20_000, () => swarm.view.all("task").filter(lacksAdvice).map(describe), fail);
+
+  const remedied = new Map<string, { message: string; operations: number }>();
+  swarm.operator.remedied.on(({ taskId, message }) =>
+    remedied.set(taskId, { message, operations: swarm.operator.history.length }),
+  );
+  const stillWaiting = () =>
+    [...remedied].flatMap(([taskId, { message, operations }]) => {
+      const task = swarm.view.get("task", taskId);
+      const persists = task && isPending(task) && reasonOf(task) === message;
+      // A later operation may bring the wait back, and a fault may abort a move.
+      if (!persists || swarm.operator.history.length > operations || !swarm.isCalm()) remedied.delete(taskId);
+      return task && remedied.has(taskId) ? `the advice was followed, but ${taskName(task)} is still ${message}` : [];
+    });
+  swarm.onLasting(20_000, stillWaiting, fail, () => true);
 };
 
 /** Far above what heartbeats and the busiest scenario need. */

@@ -1,8 +1,9 @@
 /** Generates scenarios. Each optional part shrinks to its absence, so a counterexample names only what matters. */
 import fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
-import { oneOf, sometimes, weighted, yes } from "./choices.ts";
 import { changingWorlds } from "./changing-worlds.ts";
+import { oneOf, sometimes, weighted, yes } from "./choices.ts";
+import { databaseSubjects } from "./databases.ts";
 import type { Scenario, Step } from "./types.ts";
 import {
   constraints,
@@ -600,6 +601,7 @@ const kinds: fc.Arbitrary<object>[] = [
   rollbacks,
   starts,
   twins,
+  ...databaseSubjects.map((subject) => subject(anyStep)),
 ];
 
 /** Every other seed is a focused one. The others take turns between rollouts in a changing world and a mix of everything. */

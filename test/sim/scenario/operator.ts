@@ -8,6 +8,7 @@ import type { Write } from "../../../src/swarm/store/transaction.ts";
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { SimHost } from "../cluster/host.ts";
 import { credentials, type SimImage } from "../fakes/registry.ts";
+import { type Remedy, remediesIn } from "./advice.ts";
 import { Releases } from "./releases.ts";
 import type { Operation, Scenario, ServiceOperation } from "./types.ts";
 import {
@@ -17,8 +18,10 @@ import {
   imageName,
   JOB,
   jobSpecOf,
+  mountsOf,
   type ServiceName,
   STACK,
+  serviceNames,
   specOf,
   stackLabels,
   type VolumeJob,
@@ -33,7 +36,11 @@ const PRUNE_EVERY_MS = 330;
 /** A service label with the index of its `Intent`. It is rolled back and restored with the spec. */
 const INTENT_LABEL = "intent";
 const SECRET = `${STACK}_key`;
+const editsTheFile = ["edit and deploy", "change the volume", "rename"];
+const refusals = ["invalid", "notFound", "conflict", "forbidden"];
 const withAuth = { "x-registry-auth": Buffer.from(JSON.stringify(credentials)).toString("base64url") };
+
+type StackFile = ReadonlyMap<ServiceName, Definition>;
 
 /** What one version of a service was meant to be. */
 export interface Intent {
@@ -59,15 +66,29 @@ export class Operator {
   readonly confirmedStops = new Emitter<string>((error) => this.#cluster.errors.push(error));
   /** What each prune has deleted. */
   readonly prunes: Emitter<{ nodeId: string; volumes: string[]; imageIds: string[] }>;
-  /** Each operation so far, with the time at which it began. */
+  /** Each volume that `docker volume rm` or a prune has deleted. */
+  readonly deletions = new Emitter<{ content: symbol | undefined }>((error) => this.#cluster.errors.push(error));
+  /** Each request that can change something, as it is sent. One that has timed out may have applied. */
+  readonly requests = new Emitter<{ url: string; mayHaveApplied: Promise<boolean> }>((error) =>
+    this.#cluster.errors.push(error),
+  );
+  /** Each stack file, as its deploy begins. */
+  readonly deploys = new Emitter<StackFile>((error) => this.#cluster.errors.push(error));
+  /** Each wait for which a command or label that it names was accepted. */
+  readonly remedied = new Emitter<{ taskId: string; message: string }>((error) => this.#cluster.errors.push(error));
+  /** The last `skein service pin` or `unpin` for each name. */
+  readonly pinCommands = new Map<string, "pin" | "unpin" | "unknown">();
+  /** The services for which `skein service pin --multiple-writers` was ever sent. */
+  readonly declaredSafe = new Set<string>();
   readonly warnings = new Set<string>();
+  /** Each operation so far, with the time at which it began. */
   readonly history: (Operation & { readonly at: number })[] = [];
   /** The drains and rebalances whose commands have not returned. */
   readonly waiting = new Set<{ readonly path: string }>();
   readonly #cluster: SimCluster;
   readonly #releases: Releases;
   readonly #stack: Map<ServiceName, Definition>;
-  readonly #firstStack: ReadonlyMap<ServiceName, Definition>;
+  readonly #firstStack: StackFile;
   readonly #intents: Intent[] = [];
   readonly #managers: SimHost[];
   #secret = 0;
@@ -80,6 +101,9 @@ export class Operator {
     this.#releases = new Releases(cluster);
     this.#stack = new Map(Object.entries(stack) as [ServiceName, Definition][]);
     this.#firstStack = new Map(this.#stack);
+    cluster.restored.on(() => {
+      for (const name of this.pinCommands.keys()) this.pinCommands.set(name, "unknown");
+    });
     this.prunes = new Emitter((error) => cluster.errors.push(error));
     this.plans = new Emitter((error) => cluster.errors.push(error));
     this.reports = new Emitter((error) => cluster.errors.push(error));
@@ -113,14 +137,35 @@ export class Operator {
   async call(method: string, url: string, body?: unknown, headers?: Record<string, string>) {
     using limit = timeLimit(this.#cluster.time, REQUEST_TIMEOUT_MS);
     const sent = Promise.resolve(this.#manager.daemon?.request(method, url, body, headers));
-    const response = await orAbort(sent, limit.signal).catch((error) => {
+    const answered = orAbort(sent, limit.signal).catch((error) => {
       throw limit.signal.aborted ? unavailable(`no response to ${url}`) : error;
     });
+    if (method !== "GET") this.#remember(url, answered);
+    const response = await answered;
     for (const warning of response?.Warnings ?? []) {
       this.warnings.add(warning);
       this.#cluster.record(`warning: ${warning}`);
     }
     return response;
+  }
+
+  #remember(url: string, answered: Promise<unknown>): void {
+    const outcome = answered.then(
+      () => "applied",
+      (error) => (refusals.includes(error.code) ? "refused" : "unknown"),
+    );
+    const [, name = "", command] = /services\/(\w+)\/(pin|unpin)/.exec(url) ?? [];
+    if (command === "pin" || command === "unpin") {
+      const before = this.pinCommands.get(name);
+      if (url.includes("multipleWriters")) this.declaredSafe.add(name);
+      if (command === "unpin") this.pinCommands.set(name, "unknown");
+      void outcome.then((result) => {
+        if (result === "applied") this.pinCommands.set(name, command);
+        else if (result === "refused" && before) this.pinCommands.set(name, before);
+        else if (result === "refused") this.pinCommands.delete(name);
+      });
+    }
+    this.requests.emit({ url, mayHaveApplied: outcome.then((result) => result !== "refused") });
   }
 
   #find(url: string) {
@@ -137,7 +182,11 @@ export class Operator {
         for (const [name, one] of this.#stack) this.#stack.set(name, { ...one, release: this.history.length });
         return this.#deploy();
       case "deploy":
-        return this.#deploy();
+        return this.#deploy(this.#stack, operation.prune);
+      case "stack rm":
+        return this.#removeAllBut(new Map());
+      case "follow the advice":
+        return this.#followAdvice(operation.choice ?? 0);
       case "switch manager":
         return this.#managers.reverse();
       case "back up":
@@ -161,7 +210,7 @@ export class Operator {
         );
       }
       case "deploy the first file":
-        return this.#deploy(this.#firstStack);
+        return this.#deploy(this.#firstStack, operation.prune);
       case "move volumes off": {
         const path = `/skein/v1/nodes/${cluster.host(operation.host).nodeId}/drain/volumes`;
         const [first] = (await this.call("GET", path)).slots;
@@ -229,13 +278,27 @@ export class Operator {
 
   async #onService(operation: ServiceOperation): Promise<unknown> {
     const { service: name } = operation;
-    const [inFile, path] = [this.#stack.get(name), `/services/${fullName(name)}`];
-    if (!inFile) return;
+    const [inFile, path] = [this.#stack.get(name) ?? this.#firstStack.get(name), `/services/${fullName(name)}`];
+    if (!inFile || (!this.#stack.has(name) && editsTheFile.includes(operation.do))) return;
     if (operation.do.startsWith("rebuild")) this.#releases.release(name, inFile, this.#manager);
     switch (operation.do) {
       case "edit and deploy":
         this.#stack.set(name, { ...inFile, ...operation.change, release: this.history.length });
         return this.#deploy();
+      case "rename":
+        if (this.#stack.has(operation.to)) return;
+        this.#stack.delete(name);
+        this.#stack.set(operation.to, {
+          formerly: name,
+          ...inFile,
+          ...(operation.changesVariable && { release: this.history.length }),
+        });
+        return this.#deploy(this.#stack, operation.prune);
+      case "volume rm": {
+        const names = mountsOf(name, inFile).flatMap(({ Source }) => Source?.replace("{{.Task.Slot}}", "1") ?? []);
+        for (const host of this.#cluster.hosts) if (host.daemon) await this.#deleteVolumes(host, names);
+        return;
+      }
       case "change the volume":
         this.#stack.set(name, { ...inFile, mount: inFile.mount === "volume" ? "shared volume" : "volume" });
         return this.#deploy();
@@ -314,7 +377,44 @@ export class Operator {
     return { image, label: this.#labelOf({ name, definition, acceptsImage, wasDisturbed }) };
   }
 
-  async #deploy(stack: ReadonlyMap<ServiceName, Definition> = this.#stack): Promise<void> {
+  async #followAdvice(choice: number): Promise<void> {
+    const tasks: { ID: string; ServiceID: string; DesiredState: string; Status: { State: string; Err?: string } }[] =
+      await this.call("GET", "/tasks");
+    for (const { ID, ServiceID, DesiredState, Status } of tasks) {
+      const message = Status.Err ?? "";
+      const remedies = DesiredState !== "shutdown" && Status.State === "pending" ? remediesIn(message) : [];
+      const remedy = remedies[choice % remedies.length];
+      if (!remedy) continue;
+      this.#cluster.record(`the operator follows the advice ${JSON.stringify(remedy)}`);
+      await this.#apply(remedy, ServiceID);
+      return this.remedied.emit({ taskId: ID, message });
+    }
+  }
+
+  async #apply(remedy: Remedy, waiting: string): Promise<unknown> {
+    if (remedy.kind === "request") {
+      const [, service, action] = /services\/app_(\w+)\/(move|release|repin)/.exec(remedy.url) ?? [];
+      const operation = { do: remedy.url.includes("force=1") ? "release" : action, service, at: this.#cluster.now };
+      if (action) this.history.push(operation as Operator["history"][number]);
+      return this.call(remedy.method, remedy.url);
+    }
+    const { ID, Spec, Version } = await this.call("GET", `/services/${"service" in remedy ? remedy.service : waiting}`);
+    if (remedy.kind === "label") Spec.Labels[remedy.label] = remedy.value;
+    else Spec.Mode.Replicated.Replicas = 0;
+    return this.call("POST", `/services/${ID}/update?version=${Version.Index}`, Spec);
+  }
+
+  async #removeAllBut(stack: StackFile): Promise<void> {
+    for (const name of serviceNames) {
+      const path = `/services/${fullName(name)}`;
+      if (!stack.has(name) && (await this.#find(path))) await this.call("DELETE", path);
+    }
+  }
+
+  /** As the stock client does, it prunes first. */
+  async #deploy(stack: StackFile = this.#stack, prune = false): Promise<void> {
+    this.deploys.emit(stack);
+    if (prune) await this.#removeAllBut(stack);
     const secret = { Name: SECRET, Labels: stackLabels, Data: btoa(`content ${this.#secret}`) };
     const old = await this.#find(`/secrets/${SECRET}`);
     await this.call("POST", old ? `/secrets/${old.ID}/update?version=${old.Version.Index}` : "/secrets/create", secret);
@@ -333,7 +433,8 @@ export class Operator {
   }
 
   /** `docker container prune`, `image prune -a` and `volume prune -a`. */
-  async #prune({ daemon, machine, nodeId }: SimHost): Promise<void> {
+  async #prune(host: SimHost): Promise<void> {
+    const { daemon, machine, nodeId } = host;
     if (!daemon) return;
     const pinned = await pinnedImages(daemon.images);
     for (const container of machine.containers.values())
@@ -347,10 +448,20 @@ export class Operator {
     const kept = new Set([...pinned, ...needed.map(({ id }) => id)]);
     const imageIds = [...machine.images.records.values()].flatMap(({ image }) => (kept.has(image.id) ? [] : image.id));
     machine.images.removeAllBut(kept);
-    const used = [...spared.volumes, ...left.flatMap(({ mounts }) => mounts.map(({ source }) => source))];
-    const volumes = [...machine.volumes.keys()].filter((name) => !used.includes(name) && !machine.isSealed(name));
-    for (const name of volumes) machine.volumes.delete(name);
-    this.prunes.emit({ nodeId, volumes, imageIds });
+    const unspared = [...machine.volumes.keys()].filter((name) => !spared.volumes.includes(name));
+    const deleting = this.#deleteVolumes(host, unspared);
+    this.prunes.emit({ nodeId, volumes: unspared.filter((name) => !machine.volumes.has(name)), imageIds });
+    await deleting;
+  }
+
+  /** Leaves those that a container or a transfer uses. */
+  async #deleteVolumes({ machine }: SimHost, names: readonly string[]): Promise<void> {
+    const used = [...machine.containers.values()].flatMap(({ mounts }) => mounts.map(({ source }) => source));
+    for (const name of names) {
+      if (!machine.volumes.has(name) || used.includes(name) || machine.isSealed(name)) continue;
+      this.deletions.emit({ content: machine.volumes.get(name) });
+      machine.volumes.delete(name);
+    }
   }
 
   async #followStop(id: string): Promise<void> {

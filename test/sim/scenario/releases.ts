@@ -1,9 +1,9 @@
 /** Builds and publishes the services' images, and says which of them a deployment asks for. */
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { SimHost } from "../cluster/host.ts";
+import { NESTED_PATH } from "../fakes/machine.ts";
 import { imageOf, repositoryIn, type SimImage } from "../fakes/registry.ts";
 import { type Definition, imageName, JOB_IMAGE, type ServiceName } from "./workload.ts";
-import { NESTED_PATH } from "../fakes/machine.ts";
 
 export class Releases {
   readonly #cluster: SimCluster;
@@ -28,7 +28,8 @@ export class Releases {
   release(name: ServiceName, definition: Definition, manager: SimHost): void {
     const [tag, now] = [imageName(name, { ...definition, mistyped: false }), manager.spawn().now()];
     const image = this.#build(definition, now);
-    this.#released.set(name, [...(this.#released.get(name) ?? []), image]);
+    const owner = definition.formerly ?? name;
+    this.#released.set(owner, [...(this.#released.get(owner) ?? []), image]);
     const isLocal = definition.image === "built on a manager";
     if (!isLocal) this.#cluster.registry.push(tag, image);
     if (!definition.image?.endsWith("a manager")) return;
@@ -56,7 +57,8 @@ export class Releases {
     if (reference.includes("@")) return ({ digest }) => reference.endsWith(digest);
     if (definition.label?.startsWith("skein.image.source")) return () => true;
     const { managers, faultyUntil, now } = this.#cluster;
-    const isReleased = ({ id }: SimImage) => this.#released.get(name)?.some((one) => one.id === id) === true;
+    const isReleased = ({ id }: SimImage) =>
+      this.#released.get(definition.formerly ?? name)?.some((one) => one.id === id) === true;
     const asked = definition.image === "built on a manager" && now > faultyUntil + 20_000 ? managers : [manager];
     const held = asked.flatMap(({ machine }) => machine.images.find(reference) ?? []).filter(isReleased);
     // A node that reaches the registry may find a later release under the tag.

@@ -8,6 +8,10 @@ export type ServiceOperation = { readonly service: ServiceName } & (
   /** `update --image` sends no credentials. */
   | { readonly do: "change the volume" | "rebuild and deploy" | "rebuild and update --image" | "build without pushing" }
   | { readonly do: "update --force" | "rollback" | "remove" | "pin" | "unpin" }
+  /** In the stack file, which is then deployed. */
+  | { readonly do: "rename"; readonly to: ServiceName; readonly prune?: boolean; readonly changesVariable?: boolean }
+  /** Of the volumes that the service has in the stack file, on every host on which no container uses them. */
+  | { readonly do: "volume rm" }
   | { readonly do: "release"; readonly slot?: number; readonly hold?: boolean }
   /** These concern the volume of slot 1. Without `to`, the swarm chooses the node. */
   | { readonly do: "move"; readonly to?: string }
@@ -35,8 +39,10 @@ export type Operation =
   | { readonly do: "rejoin"; readonly host: string; readonly announced?: boolean }
   /** A worker rejoins with copies of this host's volumes. */
   | { readonly do: "clone"; readonly host: string }
-  | { readonly do: "deploy the first file" | "cancel the move" }
-  | { readonly do: "deploy" | "edit all and deploy" | "change the secret and deploy" }
+  | { readonly do: "deploy" | "deploy the first file"; readonly prune?: boolean }
+  /** Uses one of the commands or labels that a waiting task names. */
+  | { readonly do: "follow the advice"; readonly choice?: number }
+  | { readonly do: "stack rm" | "cancel the move" | "edit all and deploy" | "change the secret and deploy" }
   | { readonly do: "switch manager" | "rebalance" | "back up" | "restore" };
 
 export type Fault =

@@ -2,7 +2,7 @@
 
 import { WRITES_NOTHING } from "../fakes/disk.ts";
 import { SHARED_DEVICE } from "../fakes/engine.ts";
-import { PLUGIN, type Program } from "../fakes/machine.ts";
+import { EXTERNAL_VOLUME, PLUGIN, type Program } from "../fakes/machine.ts";
 import { REGISTRY } from "../fakes/registry.ts";
 
 export const STACK = "app";
@@ -28,6 +28,9 @@ export const mounts = {
   nfs: (name: string) => volume(`${name}_nfs`, { VolumeOptions: nfs }),
   plugin: (name: string) => volume(`${name}_share`, { VolumeOptions: { DriverConfig: { Name: PLUGIN } } }),
   "read-only volume": () => volume("uploads", { ReadOnly: true }),
+  "static files": () => volume("static"),
+  "read-only static files": () => volume("static", { ReadOnly: true }),
+  "external volume": () => volume(EXTERNAL_VOLUME),
   "anonymous volume": () => volume(""),
   "image's volume": () => undefined,
   directory: (name: string) => bind(`/srv/${name}`),
@@ -122,6 +125,7 @@ export interface Definition extends Rollout {
   /** It ignores SIGTERM, and has this many seconds of grace. */
   readonly grace?: number;
   readonly mount?: keyof typeof mounts;
+  readonly secondMount?: "static files" | "read-only static files";
   /** Beside that mount, it reads the path that only one node has. */
   readonly readsHostPath?: boolean;
   /** Its image declares a volume below that mount. */
@@ -144,10 +148,14 @@ export interface Definition extends Rollout {
   readonly network?: boolean | "host";
   readonly serves?: Program["serves"];
   readonly secret?: boolean;
-  readonly stay?: boolean;
+  /** `skein.placement.stay`. An edit removes the label with `null`. */
+  readonly stay?: boolean | null;
   /** By default, a service with `stay` counts as one of `skein deploy`, whose replicas share their volumes. */
   readonly fromCompose?: boolean;
   readonly multipleWriters?: boolean;
+  readonly replicaVolumes?: "separate";
+  /** It was renamed in the stack file, and has kept the image and the volumes of that service. */
+  readonly formerly?: ServiceName;
   /** Its public image is another tag of the repository of service a. */
   readonly twin?: boolean;
   /** `skein.after` the preceding service. */
@@ -163,10 +171,20 @@ export const fullName = (name: ServiceName): string => `${STACK}_${name}`;
 export const isJob = ({ mode }: Definition): boolean => mode === "job" || mode === "global job";
 export const isGlobal = ({ mode }: Definition): boolean => mode === "global" || mode === "global job";
 
+export const isComposed = ({ fromCompose, stay }: Definition): boolean => fromCompose ?? stay === true;
+
+/** The mounts of the service's spec, without their targets. */
+export const mountsOf = (name: ServiceName, { mount, secondMount, formerly = name }: Definition) =>
+  [mount, secondMount].flatMap((kind) => (kind && mounts[kind](formerly)) ?? []) as { Source?: string }[];
+
+const plainVolumes: Definition["mount"][] = ["volume", "volume per slot", "shared volume", "static files"];
+
+/** Whether the service is pinned without a label. */
+export const writesPlainVolume = ({ mount, secondMount }: Definition): boolean =>
+  [mount, secondMount].some((kind) => plainVolumes.includes(kind));
+
 const pinnedForWriting: Definition["mount"][] = [
-  "volume",
-  "volume per slot",
-  "shared volume",
+  "external volume",
   "plugin",
   "directory",
   "directory of one node",
@@ -178,12 +196,13 @@ export const hasSingleWriter = (definition: Definition): boolean =>
   definition.stay === true &&
   !definition.multipleWriters &&
   !isGlobal(definition) &&
-  pinnedForWriting.includes(definition.mount);
+  (writesPlainVolume(definition) || pinnedForWriting.includes(definition.mount));
 
 export const prerequisiteOf = (name: string, { after }: Definition): ServiceName | undefined =>
   after ? serviceNames[serviceNames.indexOf(name as ServiceName) - 1] : undefined;
 
-export function imageName(name: ServiceName, { image = "public", mistyped, twin }: Definition): string {
+export function imageName(service: ServiceName, definition: Definition): string {
+  const { image = "public", mistyped, twin, formerly: name = service } = definition;
   if (twin) return `${REGISTRY}/a:${name}`;
   const tag = mistyped ? MISTYPED_TAG : "latest";
   if (image === "built on a manager") return `${name}:${tag}`;
@@ -213,7 +232,10 @@ function restartPolicyOf({ restart, restartDelay, attempts, window }: Definition
 export function specOf(name: ServiceName, definition: Definition, Image: string, secret: { ID: string; Name: string }) {
   const { mode, replicas = 1, grace, port } = definition;
   const program = definition.program ?? (isJob(definition) ? "quick one-shot" : "server");
-  const mount = definition.mount && mounts[definition.mount](name);
+  const Mounts = mountsOf(name, definition).map((mount) => ({
+    ...mount,
+    Target: mount.Source === "static" ? "/static" : "/data",
+  }));
   const after = prerequisiteOf(name, definition);
   const modes = {
     replicated: { Replicated: { Replicas: replicas } },
@@ -221,18 +243,18 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
     job: { ReplicatedJob: { MaxConcurrent: definition.maxConcurrent ?? replicas, TotalCompletions: replicas } },
     "global job": { GlobalJob: {} },
   };
-  const isComposed = definition.stay && definition.fromCompose !== false;
   const isPlacedByFile = definition.constraint || definition.spreadOverZones || (!mode && definition.maxPerNode);
   const file = { Name: "key", UID: "0", GID: "0", Mode: 0o444 };
   return {
     Name: fullName(name),
     Labels: {
       ...stackLabels,
-      ...(definition.stay && { "skein.placement.stay": "true" }),
-      ...(isComposed && {
+      ...(typeof definition.stay === "boolean" && { "skein.placement.stay": String(definition.stay) }),
+      ...(isComposed(definition) && {
         "skein.compose.node": "0".repeat(25),
-        "skein.replica.volumes": isPlacedByFile ? "separate" : "shared",
+        ...(!isPlacedByFile && { "skein.replica.volumes": "shared" }),
       }),
+      ...(definition.replicaVolumes && { "skein.replica.volumes": definition.replicaVolumes }),
       ...(definition.multipleWriters && { "skein.placement.writers": "multiple" }),
       ...(definition.trial === false && { "skein.update.trial": "false" }),
       ...(after && { "skein.after": after }),
@@ -244,7 +266,7 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
         Image,
         Args: definition.serves ? [program, definition.serves] : [program],
         Env: [`RELEASE=${definition.release ?? 0}`],
-        Mounts: mount && [{ ...mount, Target: "/data" }, ...(definition.readsHostPath ? [hostPath] : [])],
+        Mounts: Mounts.length > 0 && definition.readsHostPath ? [...Mounts, hostPath] : Mounts,
         StopGracePeriod: nanoseconds(grace),
         ...(definition.healthCheck && { Healthcheck: { Test: ["CMD", "check"] } }),
         ...(definition.secret && { Secrets: [{ SecretID: secret.ID, SecretName: secret.Name, File: file }] }),

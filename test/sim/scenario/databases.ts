@@ -1,0 +1,169 @@
+/** Generates what people do every day with services that have volumes, and mostly no label. */
+import fc from "fast-check";
+import { hostNames } from "../cluster/cluster.ts";
+import { oneOf, sometimes, weighted, yes } from "./choices.ts";
+import type { Step } from "./types.ts";
+import type { Definition } from "./workload.ts";
+
+const a = oneOf("a");
+const member = oneOf("a", "b", "c");
+const host = oneOf(...hostNames);
+const step = (fields: Record<string, fc.Arbitrary<unknown>>) =>
+  fc.record({ ...fields, wait: sometimes(40, oneOf(0, 1, 4)) });
+const always = (...steps: Step[]) => fc.constant(steps);
+
+const database = {
+  mount: oneOf("volume", "volume", "shared volume"),
+  stay: sometimes(15, fc.boolean()),
+  fromCompose: sometimes(20, yes),
+  healthCheck: sometimes(40, yes),
+  startFirst: sometimes(20, yes),
+  onFailure: sometimes(25, oneOf("rollback")),
+};
+
+/** Ends the two minutes in which a stack's new services count as its first file. */
+const later: Step = { do: "back up", wait: 110 };
+const followAdvice = fc.record({ do: oneOf("follow the advice"), choice: oneOf(0, 1, 2), wait: oneOf(30) });
+const oldFile = step({ do: oneOf("deploy the first file"), prune: sometimes(40, yes) });
+const startOver = fc.tuple(
+  always({ do: "stack rm", wait: 4 }),
+  sometimes(60, fc.record({ do: oneOf("volume rm"), service: a, wait: oneOf(0, 4) })),
+  sometimes(30, step({ do: oneOf("pause", "drain"), host })),
+  always({ do: "deploy" }),
+);
+
+const everyDay = (service: fc.Arbitrary<string>) =>
+  weighted(
+    [3, step({ fault: oneOf("partition", "power loss"), host: service, seconds: oneOf(10, 45) })],
+    [1, step({ fault: oneOf("container crash"), host: service })],
+    [1, step({ fault: oneOf("leader change") })],
+    [2, host.map((name) => ["drain", "activate"].map((action) => ({ do: action, host: name })))],
+    [2, step({ do: oneOf("edit all and deploy", "deploy") })],
+    [2, step({ do: oneOf("move", "update --force", "rollback"), service })],
+    [1, step({ do: oneOf("pin", "unpin", "release"), service })],
+    [1, step({ do: oneOf("edit and deploy"), service, change: oneOf({ program: "crashes while starting" }) })],
+    [2, startOver],
+    [2, followAdvice],
+  );
+
+function subject(
+  stack: fc.Arbitrary<object>,
+  opening: fc.Arbitrary<unknown>,
+  service: fc.Arbitrary<string>,
+  ...steps: [number, fc.Arbitrary<unknown>][]
+) {
+  return (anyStep: fc.Arbitrary<unknown>) =>
+    fc.record({
+      stack,
+      secondWorker: sometimes(20, yes),
+      historyLimit: sometimes(60, oneOf(0, 1)),
+      steps: fc
+        .tuple(
+          opening,
+          fc.array(sometimes(85, weighted([4, weighted(...steps)], [4, everyDay(service)], [1, anyStep])), {
+            minLength: 5,
+            maxLength: 5,
+          }),
+        )
+        .map((chosen) => chosen.flat(4).filter(Boolean)),
+    });
+}
+
+const single = (fields: Record<string, fc.Arbitrary<unknown>> = {}) =>
+  fc.record({ a: fc.record({ ...database, ...fields }) });
+const scale = (service: fc.Arbitrary<string>, ...counts: number[]) =>
+  step({ do: oneOf("scale"), service, replicas: oneOf(...counts) });
+const edit = (service: fc.Arbitrary<string>, ...changes: Definition[]) =>
+  step({ do: oneOf("edit and deploy"), service, change: oneOf(...changes) });
+
+/** Scaling an unpinned service down can leave any of its slots. */
+const soleSlot = fc.tuple(
+  always({ do: "unpin", service: "a", wait: 1 }, { do: "scale", service: "a", replicas: 3 }),
+  always({ do: "drain", host: "a" }, { do: "scale", service: "a", replicas: 1, wait: 4 }),
+  always({ do: "pin", service: "a", wait: 4 }),
+);
+
+const unlabelled = subject(
+  single({ mount: weighted([5, database.mount], [1, oneOf("external volume")]) }),
+  sometimes(25, soleSlot),
+  a,
+  [2, edit(a, { stay: false }, { stay: null }, { constraint: "node.hostname==w1" })],
+  [2, step({ do: oneOf("pin", "unpin"), service: a })],
+  [2, fc.tuple(scale(a, 0), sometimes(30, step({ do: oneOf("volume rm"), service: a })), scale(a, 1))],
+  [2, startOver],
+);
+
+const renamed = oneOf("a", "b");
+const renames = subject(
+  single(),
+  fc.tuple(
+    sometimes(75, always(later)),
+    step({
+      do: oneOf("rename"),
+      service: a,
+      to: oneOf("b"),
+      prune: sometimes(40, yes),
+      changesVariable: sometimes(50, yes),
+    }),
+  ),
+  renamed,
+  [4, oldFile],
+  [2, step({ do: oneOf("deploy"), prune: sometimes(50, yes) })],
+  [2, scale(renamed, 0, 0, 1)],
+  [1, step({ do: oneOf("remove"), service: renamed })],
+);
+
+const growth = subject(
+  single({
+    mount: oneOf("volume", "volume", "volume", "volume per slot"),
+    replicaVolumes: sometimes(25, oneOf("separate")),
+    multipleWriters: sometimes(15, yes),
+    maxPerNode: sometimes(15, oneOf(1, 2)),
+  }),
+  scale(a, 2, 3),
+  a,
+  [3, scale(a, 0, 1, 2, 3)],
+  [3, edit(a, { replicas: 3 }, { replicas: 3, replicaVolumes: "separate" }, { replicas: 2, multipleWriters: true })],
+  [2, followAdvice],
+);
+
+const role = (release: number): Definition => ({ mount: "shared volume", twin: true, release });
+
+const groupStacks: Record<string, Definition>[] = [
+  // A web server, a worker and a proxy that reads.
+  {
+    a: { mount: "shared volume", secondMount: "static files" },
+    b: { mount: "shared volume" },
+    c: { mount: "read-only static files" },
+  },
+  // The proxy is all that connects the two others.
+  {
+    a: { mount: "shared volume" },
+    b: { mount: "static files" },
+    c: { mount: "read-only volume", secondMount: "read-only static files", replicas: 2 },
+  },
+  { a: { mount: "shared volume" }, b: role(1), c: role(2) },
+  // The members of a cluster.
+  {
+    a: { mount: "shared volume", constraint: "node.hostname==w1" },
+    b: { ...role(1), constraint: "node.role==manager" },
+  },
+  // A later deploy can join these two groups.
+  { a: { mount: "shared volume" }, b: { mount: "static files" }, c: {} },
+];
+
+const groups = subject(
+  fc
+    .tuple(oneOf(...groupStacks), sometimes(25, yes))
+    .map(([stack, fromCompose]) =>
+      Object.fromEntries(Object.entries(stack).map(([name, definition]) => [name, { ...definition, fromCompose }])),
+    ),
+  sometimes(25, always(later)),
+  member,
+  [3, step({ do: oneOf("move", "move", "release"), service: member })],
+  [3, edit(oneOf("c"), { mount: "shared volume", secondMount: "read-only static files" })],
+  [2, fc.tuple(step({ do: oneOf("remove"), service: member }), always({ do: "deploy" }))],
+  [2, scale(member, 0, 1, 2)],
+);
+
+export const databaseSubjects = [unlabelled, renames, growth, groups];
