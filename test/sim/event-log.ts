@@ -15,12 +15,14 @@ export function describeChange({ kind, action, object }: StoreChange): string {
     if (action === "remove") return `node ${object.id}: deleted`;
     return `node ${object.id}: ${NodeStatus_State[object.status?.state ?? 0]} ${NodeSpec_Availability[object.spec?.availability ?? 0]}`;
   }
-  if (kind === "cluster") {
-    const pins = object.volumePins.map(
+  if (kind === "cluster" || kind === "pin") {
+    const pins = (kind === "pin" ? object.pins : object.volumePins).map(
       (pin) =>
         `${pin.serviceName}.${pin.slot} ${pin.dataId.slice(0, 4)}/${pin.generation} ${pin.displaced ? "not " : ""}on ${pin.nodeId}`,
     );
-    return `cluster: ${action} ${pins.join(", ")}`;
+    if (kind === "cluster") return `cluster: ${action} ${pins.join(", ")}`;
+    const writers = object.writers.map(({ serviceName, isSingle }) => `${serviceName}${isSingle ? " (single)" : ""}`);
+    return `pins of ${object.source}: ${action} ${pins.join(", ")}; writers ${writers.join(", ")}`;
   }
   const detail =
     kind === "service" ? `v${object.specVersion?.index} ${object.updateStatus?.message ?? object.startHold}` : "";

@@ -47,14 +47,11 @@ test("a pinned replica keeps its host name through a crash, an update, a rollbac
 test("a new leader records the name of a task that an earlier version started, and restarts nothing", () =>
   DatabaseWorld.run(2, { a: { ...database, fromCompose: true } }, async (world) => {
     const container = runningContainer(world);
-    const recorded = () => world.cluster.view.all("cluster")[0]?.volumePins[0]?.taskHostname;
+    const recorded = () => world.swarm.pins[0]?.taskHostname;
     await world.finish(
       (world.cluster.leader ?? assert.fail("no leader")).store.update((tx) => {
-        const cluster = tx.all("cluster")[0] ?? assert.fail("no cluster");
-        tx.update("cluster", {
-          ...cluster,
-          volumePins: cluster.volumePins.map((pin) => ({ ...pin, taskHostname: "" })),
-        });
+        for (const record of tx.all("pin"))
+          tx.update("pin", { ...record, pins: record.pins.map((pin) => ({ ...pin, taskHostname: "" })) });
       }),
     );
     assert.equal(recorded(), "");

@@ -9,7 +9,7 @@ import { inject } from "./scenario/faults.ts";
 import { DATABASE, DatabaseWorld, database, VOLUME } from "./volume-moves/database.ts";
 
 const pass = (world: DatabaseWorld, seconds: number) => world.cluster.time.advanceAsync(seconds * 1000);
-const pins = (world: DatabaseWorld) => world.cluster.view.all("cluster")[0]?.volumePins ?? [];
+const pins = (world: DatabaseWorld) => world.swarm.pins;
 const findings = (world: DatabaseWorld) =>
   copyFindings(world.cluster.view.all("node"), pins(world)).map(({ code, name }) => `${code} ${name}`);
 const repin = (world: DatabaseWorld, node: string) =>

@@ -57,13 +57,13 @@ test("a command's pin restarts nothing, and outlasts deploys, rollbacks and the 
 
     await perform(world, { do: "remove", service: "a" });
     assert.deepEqual((await command(world, "unpin")).pinnedBy, []);
-    await assert.rejects(command(world, "unpin"), /not found/);
-    assert.match(await edit(world, { stay: false, replicas: 0 }), /is not pinned, unlike .* skein service pin app_a/);
+    await assert.rejects(command(world, "unpin", "app_x"), /not found/);
+    await edit(world, { stay: false, replicas: 0 });
     assert.match((await command(world, "pin")).warnings[0], /app_a\.1 has no task that has run, so its earlier pin/);
   }));
 
 test("a pin that ends with its label is reported, also in an automatic rollback", () =>
-  DatabaseWorld.run(2, { a: onWorker }, async (world) => {
+  DatabaseWorld.run(2, { a: { ...onWorker, stay: true, fromCompose: false } }, async (world) => {
     const events: string[] = [];
     assert.ok(world.cluster.leader);
     forwardEvents(world.cluster.leader.control, {
@@ -71,22 +71,23 @@ test("a pin that ends with its label is reported, also in an automatic rollback"
         if (action.endsWith("pin")) events.push(attributes?.warning ? `${action} with a warning` : action);
       },
     });
-    await assert.rejects(command(world, "unpin"), /pinned by its label/);
-    assert.deepEqual((await command(world, "pin")).pinnedBy, ["command", "label"]);
-    assert.match((await command(world, "unpin")).warnings[0], /still pinned by its label/);
     assert.match(await edit(world, { stay: false }), /no longer pinned.* skein service pin app_a/);
     await edit(world, { stay: true, program: "crashes while starting", onFailure: "rollback" });
-    await command(world, "pin");
+    assert.deepEqual((await command(world, "pin")).pinnedBy, ["command"]);
     await command(world, "unpin");
     assert.deepEqual(events, ["unpin with a warning", "pin", "unpin with a warning", "pin", "unpin"]);
   }));
 
 test("pinning a task that has left its data names the other copy", () =>
-  DatabaseWorld.run(3, { a: database, b: { mount: "volume", constraint: "node.hostname==w1" } }, async (world) => {
-    await perform(world, { do: "edit and deploy", service: "b", change: toManagers });
-    const { warnings } = await command(world, "pin", "app_b");
-    assert.match(warnings[0], /app_b\.1 is pinned to volume b_data on m\d, but .* on w1/);
-  }));
+  DatabaseWorld.run(
+    3,
+    { a: database, b: { mount: "volume", stay: false, constraint: "node.hostname==w1" } },
+    async (world) => {
+      await perform(world, { do: "edit and deploy", service: "b", change: toManagers });
+      const { warnings } = await command(world, "pin", "app_b");
+      assert.match(warnings[0], /app_b\.1 is pinned to volume b_data on m\d, but .* on w1/);
+    },
+  ));
 
 test("an update that excludes the data's node waits through crashes, elections, backups and drains, until a move", () =>
   DatabaseWorld.run(4, { a: { ...onWorker, secret: true } }, async (world) => {
@@ -164,10 +165,4 @@ test("pruning spares a database at 0 replicas on a node that is cut off, until i
     await perform(world, { do: "remove", service: "a" });
     await perform(world, { do: "prune", host: "w1" });
     assert.deepEqual(left(), [false, false]);
-  }));
-
-test("the scaled replicas of a Compose project join the first one's volume", () =>
-  DatabaseWorld.run(1, { a: database, b: { stay: true, mount: "volume" } }, async (world) => {
-    await perform(world, { do: "scale", service: "b", replicas: 3 });
-    assert.equal(world.tasksOf("app_b").filter(isUp).length, 3);
   }));

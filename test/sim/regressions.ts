@@ -33,7 +33,7 @@ export const regressions: Record<string, Scenario> = {
     seed: 1,
     stack: {
       a: { network: true, replicas: 2, grace: 70, serves: "clients and peers" },
-      b: { network: true, mode: "global", mount: "volume", serves: "clients and peers" },
+      b: { network: true, mode: "global", mount: "volume", stay: false, serves: "clients and peers" },
       c: { network: true, serves: "clients" },
     },
     steps: [
@@ -65,7 +65,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "an update keeps each slot with its volume": {
     seed: 27,
-    stack: { b: { replicas: 4, mount: "volume" } },
+    stack: { b: { replicas: 4, mount: "volume", stay: false } },
     steps: [{ do: "rebuild and update --image", service: "b", wait: 0.05 }],
   },
   "a pinned slot does not start on a pruned volume": {
@@ -83,7 +83,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a reader does not wait for a writer that is stopping": {
     seed: 403,
-    stack: { a: { mount: "read-only volume" }, c: { mode: "job", grace: 10, mount: "shared volume" } },
+    stack: { a: { mount: "read-only volume" }, c: { mode: "job", grace: 10, mount: "shared volume", stay: false } },
     steps: [
       { do: "drain", host: "w1", wait: 0 },
       { do: "edit and deploy", service: "c", change: { program: "never healthy", label: "skein.failover.delay=1m" } },
@@ -93,7 +93,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a rebalance stops a task only when the other node has its image": {
     seed: 309,
-    stack: { a: {}, b: {}, c: { replicas: 4, healthCheck: true, mount: "volume", startFirst: true } },
+    stack: { a: {}, b: {}, c: { replicas: 4, healthCheck: true, mount: "volume", stay: false, startFirst: true } },
     steps: [
       { do: "edit and deploy", service: "c", change: {}, wait: 4 },
       { do: "rebuild and update --image", service: "a" },
@@ -139,7 +139,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a forced update spreads replicas that share a volume": {
     seed: 1,
-    stack: { a: { replicas: 4, mount: "volume" } },
+    stack: { a: { replicas: 4, mount: "volume", stay: false } },
     steps: [
       { do: "drain", host: "m2" },
       { do: "drain", host: "w1", wait: 60 },
@@ -178,7 +178,12 @@ export const regressions: Record<string, Scenario> = {
     seed: 20,
     stack: { b: { healthCheck: true, startFirst: true, onFailure: "rollback", restart: "on-failure" } },
     steps: [
-      { do: "edit and deploy", service: "b", change: { program: "slow one-shot", mount: "volume" }, wait: 1 },
+      {
+        do: "edit and deploy",
+        service: "b",
+        change: { program: "slow one-shot", mount: "volume", stay: false },
+        wait: 1,
+      },
       { do: "deploy" },
     ],
   },
@@ -193,7 +198,10 @@ export const regressions: Record<string, Scenario> = {
   },
   "an old task that fails during a start-first update is not restarted": {
     seed: 117,
-    stack: { a: {}, b: { program: "never healthy", healthCheck: true, mount: "volume", startFirst: true } },
+    stack: {
+      a: {},
+      b: { program: "never healthy", healthCheck: true, mount: "volume", stay: false, startFirst: true },
+    },
     steps: [
       { do: "edit and deploy", service: "b", change: { program: "slow to start", constraint: "node.hostname==w1" } },
     ],
@@ -224,7 +232,10 @@ export const regressions: Record<string, Scenario> = {
   },
   "the constraints of a held update evict no task": {
     seed: 378,
-    stack: { b: { program: "quick one-shot", restart: "on-failure" }, c: { mount: "shared volume", after: true } },
+    stack: {
+      b: { program: "quick one-shot", restart: "on-failure" },
+      c: { mount: "shared volume", stay: false, after: true },
+    },
     steps: [
       {
         do: "edit and deploy",
@@ -274,7 +285,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a drain does not wait for replicas that keep failing elsewhere": {
     seed: 10660,
-    stack: { a: { replicas: 3, program: "works on one node", healthCheck: true, mount: "volume" } },
+    stack: { a: { replicas: 3, program: "works on one node", healthCheck: true, mount: "volume", stay: false } },
     steps: [{ do: "drain", host: "w1" }],
   },
   "a move is not reported from the stale status of a disconnected node": {
@@ -290,7 +301,7 @@ export const regressions: Record<string, Scenario> = {
     seed: 30841,
     stack: {
       a: { mode: "job", restart: "none" },
-      b: { replicas: 2, program: "works on one node", mount: "volume", after: true },
+      b: { replicas: 2, program: "works on one node", mount: "volume", stay: false, after: true },
     },
     steps: [
       { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 0 },
@@ -299,7 +310,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "start-first keeps a healthy task while its predecessor stops on a drained node": {
     seed: 195,
-    stack: { a: { replicas: 2, grace: 70, mount: "shared volume", startFirst: true }, c: {} },
+    stack: { a: { replicas: 2, grace: 70, mount: "shared volume", stay: false, startFirst: true }, c: {} },
     steps: [
       { do: "edit all and deploy" },
       { do: "drain", host: "m1" },
@@ -328,7 +339,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a slot does not return to a node on which it never worked": {
     seed: 60094,
-    stack: { b: {}, c: { program: "works on one node", mount: "volume", after: true } },
+    stack: { b: {}, c: { program: "works on one node", mount: "volume", stay: false, after: true } },
     steps: [
       { do: "scale", service: "b", replicas: 0 },
       { do: "prune", host: "m2" },
@@ -338,7 +349,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "data is reported as left behind by a task that started after its replacement was created": {
     seed: 52741,
-    stack: { b: { replicas: 3, mount: "volume per slot", port: "host" }, c: {} },
+    stack: { b: { replicas: 3, mount: "volume per slot", stay: false, port: "host" }, c: {} },
     steps: [
       { do: "scale", service: "b", replicas: 0 },
       { do: "drain", host: "w1" },
@@ -390,9 +401,13 @@ export const regressions: Record<string, Scenario> = {
   },
   "a failing release's new volume is reported when the slot leaves it": {
     seed: 601411,
-    stack: { a: { replicas: 2, mount: "volume" } },
+    stack: { a: { replicas: 2, mount: "volume", stay: false } },
     steps: [
-      { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mount: "shared volume" } },
+      {
+        do: "edit and deploy",
+        service: "a",
+        change: { program: "crashes while starting", mount: "shared volume", stay: false },
+      },
     ],
   },
   "a task that violates its constraints on a disconnected node does not count as stopped": {
@@ -461,6 +476,7 @@ export const regressions: Record<string, Scenario> = {
         program: "quick one-shot",
         healthCheck: true,
         mount: "volume",
+        stay: false,
         startFirst: true,
         onFailure: "rollback",
         restart: "on-failure",
@@ -517,7 +533,7 @@ export const regressions: Record<string, Scenario> = {
   "a handover that overbooks a node's memory does not block a task that reserves none": {
     seed: 4033,
     stack: {
-      a: { replicas: 2, grace: 70, mount: "volume", reserve: "memory", constraint: "node.hostname==w1" },
+      a: { replicas: 2, grace: 70, mount: "volume", stay: false, reserve: "memory", constraint: "node.hostname==w1" },
       b: { reserve: "cpu", constraint: "node.hostname==w1" },
     },
     steps: [
@@ -544,7 +560,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "an unpinned slot that a drain overtook does not report its moved volume as left behind": {
     seed: 4000670,
-    stack: { a: { mount: "shared volume", healthCheck: true } },
+    stack: { a: { mount: "shared volume", stay: false, healthCheck: true } },
     steps: [
       { do: "move volumes off", host: "a", consents: true },
       { fault: "power loss", host: "a", seconds: 10, wait: 4 },
@@ -747,7 +763,15 @@ export const regressions: Record<string, Scenario> = {
   },
   "a task that starts after it was given up leaves the slot's data where it was": {
     seed: 9000064,
-    stack: { a: { mount: "shared volume", replicas: 3, constraint: "node.labels.zone==east", onFailure: "rollback" } },
+    stack: {
+      a: {
+        mount: "shared volume",
+        stay: false,
+        replicas: 3,
+        constraint: "node.labels.zone==east",
+        onFailure: "rollback",
+      },
+    },
     steps: [
       { do: "drain", host: "a", wait: 0.05 },
       { do: "edit and deploy", service: "a", change: { constraint: "node.hostname==w1" }, wait: 4 },
@@ -836,7 +860,14 @@ export const regressions: Record<string, Scenario> = {
   },
   "an update does not complete while its last slots restart their earlier version": {
     seed: 801172,
-    stack: { a: { replicas: 3, mount: "volume", rollback: { startFirst: true, parallelism: 2, failureRatio: 0.25 } } },
+    stack: {
+      a: {
+        replicas: 3,
+        mount: "volume",
+        stay: false,
+        rollback: { startFirst: true, parallelism: 2, failureRatio: 0.25 },
+      },
+    },
     steps: [
       { do: "update --force", service: "a", wait: 0 },
       { do: "drain", host: "a" },
@@ -865,6 +896,7 @@ export const regressions: Record<string, Scenario> = {
         image: "private",
         program: "slow one-shot",
         mount: "shared volume",
+        stay: false,
         startFirst: true,
         parallelism: 2,
         window: 60,
@@ -1030,6 +1062,7 @@ export const regressions: Record<string, Scenario> = {
       a: {
         grace: 70,
         mount: "volume",
+        stay: false,
         parallelism: 0,
         delay: 8,
         onFailure: "continue",
@@ -1043,6 +1076,7 @@ export const regressions: Record<string, Scenario> = {
         image: "pushed by a manager",
         healthCheck: true,
         mount: "volume per slot",
+        stay: false,
         maxConcurrent: 2,
         platform: "arm64",
         port: "ingress",
@@ -1402,6 +1436,7 @@ export const regressions: Record<string, Scenario> = {
         replicas: 4,
         program: "quick one-shot",
         mount: "shared volume",
+        stay: false,
         startFirst: true,
         parallelism: 0,
         failureRatio: 0.5,
@@ -1411,7 +1446,14 @@ export const regressions: Record<string, Scenario> = {
         maxPerNode: 2,
         after: true,
       },
-      b: { healthCheck: true, mount: "volume", rollback: { failureRatio: 0.5 }, restart: "on-failure", secret: true },
+      b: {
+        healthCheck: true,
+        mount: "volume",
+        stay: false,
+        rollback: { failureRatio: 0.5 },
+        restart: "on-failure",
+        secret: true,
+      },
       c: {
         replicas: 2,
         image: "pulled on a manager",
@@ -1496,6 +1538,7 @@ export const regressions: Record<string, Scenario> = {
         healthCheck: true,
         grace: 70,
         mount: "shared volume",
+        stay: false,
         startFirst: true,
         monitor: 20,
         attempts: 2,
@@ -1522,6 +1565,7 @@ export const regressions: Record<string, Scenario> = {
       a: {
         replicas: 1,
         mount: "volume per slot",
+        stay: false,
         maxPerNode: 1,
         startFirst: true,
         parallelism: 0,
@@ -1558,6 +1602,7 @@ export const regressions: Record<string, Scenario> = {
         replicas: 3,
         grace: 10,
         mount: "volume",
+        stay: false,
         startFirst: true,
         monitor: 1,
         restart: "none",
@@ -1598,7 +1643,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a drain during a volume move sends the task to a node that rejects it": {
     seed: 899406,
-    stack: { a: { mount: "volume", healthCheck: true } },
+    stack: { a: { mount: "volume", stay: false, healthCheck: true } },
     steps: [
       { do: "move volumes off", host: "a" },
       { do: "run a job", service: "a", access: "live", consents: true },
@@ -1613,7 +1658,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a node is drained and lost while it fetches an image ahead of a turn": {
     seed: 900906,
-    stack: { a: { replicas: 2, spreadOverZones: true, reserve: "memory", mount: "volume" } },
+    stack: { a: { replicas: 2, spreadOverZones: true, reserve: "memory", mount: "volume", stay: false } },
     secondWorker: true,
     steps: [
       { do: "change zone", host: "w1", wait: 4 },
@@ -1712,6 +1757,7 @@ export const regressions: Record<string, Scenario> = {
         program: "cannot start",
         healthCheck: true,
         mount: "volume per slot",
+        stay: false,
         onFailure: "continue",
         reserve: "gpu",
         after: true,
@@ -1770,7 +1816,16 @@ export const regressions: Record<string, Scenario> = {
   },
   "a slot whose failed successor was deleted leaves the batch when it is removed": {
     seed: 6001686,
-    stack: { a: { replicas: 4, healthCheck: true, mount: "volume", startFirst: true, rollback: { parallelism: 1 } } },
+    stack: {
+      a: {
+        replicas: 4,
+        healthCheck: true,
+        mount: "volume",
+        stay: false,
+        startFirst: true,
+        rollback: { parallelism: 1 },
+      },
+    },
     historyLimit: 0,
     steps: [
       { do: "edit and deploy", service: "a", change: { program: "never healthy" }, wait: 40 },
@@ -1833,6 +1888,7 @@ export const regressions: Record<string, Scenario> = {
         program: "slow to start",
         healthCheck: true,
         mount: "volume",
+        stay: false,
         startFirst: true,
         parallelism: 2,
       },
@@ -1847,7 +1903,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "two replicas that fill their node are updated together, and stay with their data": {
     seed: 6007000,
-    stack: { a: { replicas: 4, mount: "volume", parallelism: 2, onFailure: "continue" } },
+    stack: { a: { replicas: 4, mount: "volume", stay: false, parallelism: 2, onFailure: "continue" } },
     steps: [
       { do: "edit and deploy", service: "a", change: { readsHostPath: true }, wait: 40 },
       { do: "edit and deploy", service: "a", change: { reserve: "gpu" }, wait: 40 },
@@ -1887,7 +1943,7 @@ export const regressions: Record<string, Scenario> = {
   "a change of a lost node does not restart its failover delay": restoredWithLostNodes(0),
   "a pending task keeps its data's location when the last writer is deleted before an older task": {
     seed: 7001700,
-    stack: { a: { replicas: 4 }, b: { replicas: 2, mount: "volume" } },
+    stack: { a: { replicas: 4 }, b: { replicas: 2, mount: "volume", stay: false } },
     historyLimit: 0,
     steps: [
       { do: "drain", host: "w1" },
@@ -1918,7 +1974,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a broken slot's failure counts if a restart gave it the new version": {
     seed: 8004027,
-    stack: { a: { replicas: 4, healthCheck: true, mount: "volume", monitor: 1 } },
+    stack: { a: { replicas: 4, healthCheck: true, mount: "volume", stay: false, monitor: 1 } },
     steps: [
       { do: "edit and deploy", service: "a", change: { mistyped: false, program: "crashes while starting" }, wait: 30 },
       { outside: "the new version starts to work", service: "a", wait: 4 },
@@ -1938,7 +1994,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a global slot whose node is paused as its turn begins keeps that turn": {
     seed: 486941322,
-    stack: { a: { mode: "global", replicas: 2, mount: "volume" } },
+    stack: { a: { mode: "global", replicas: 2, mount: "volume", stay: false } },
     steps: [
       { do: "update --force", service: "a", wait: 0 },
       { do: "pause", host: "m2" },
@@ -1985,7 +2041,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "added replicas avoid the nodes between which their volume is being moved": {
     seed: 792328725,
-    stack: { a: { grace: 10, mount: "volume" } },
+    stack: { a: { grace: 10, mount: "volume", stay: false } },
     steps: [
       { do: "move volumes off", host: "w1" },
       { do: "scale", service: "a", replicas: 4 },
@@ -2104,7 +2160,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a restart returns to its volume after a start-first successor was cancelled on another node": {
     seed: 1,
-    stack: { a: { healthCheck: true, mount: "volume", startFirst: true } },
+    stack: { a: { healthCheck: true, mount: "volume", stay: false, startFirst: true } },
     historyLimit: 5,
     steps: [
       { do: "edit and deploy", service: "a", change: { program: "server" }, wait: 2.5 },
@@ -2115,7 +2171,14 @@ export const regressions: Record<string, Scenario> = {
   "an earlier version that restarts at once on another node does not start on the new version's data": {
     seed: 1,
     stack: {
-      a: { replicas: 2, healthCheck: true, mount: "volume", restartDelay: 0, constraint: "node.role==manager" },
+      a: {
+        replicas: 2,
+        healthCheck: true,
+        mount: "volume",
+        stay: false,
+        restartDelay: 0,
+        constraint: "node.role==manager",
+      },
     },
     steps: [
       { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 10 },
@@ -2147,7 +2210,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a restart returns to its volume after the next deploy has cancelled a start-first successor": {
     seed: 912164639,
-    stack: { a: { replicas: 4, mount: "volume", startFirst: true } },
+    stack: { a: { replicas: 4, mount: "volume", stay: false, startFirst: true } },
     historyLimit: 0,
     steps: [
       { do: "edit and deploy", service: "a", change: {}, wait: 0 },
@@ -2196,7 +2259,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a task that the restored managers do not know is no successor": {
     seed: 250375653,
-    stack: { a: { replicas: 2, grace: 70, mount: "shared volume", startFirst: true }, b: {} },
+    stack: { a: { replicas: 2, grace: 70, mount: "shared volume", stay: false, startFirst: true }, b: {} },
     steps: [
       { do: "rebuild and deploy", service: "a", wait: 0 },
       { fault: "daemon restart", host: "w1", seconds: 1 },
@@ -2265,7 +2328,7 @@ export const regressions: Record<string, Scenario> = {
     seed: 228115750,
     stack: {
       a: { program: "crashes while starting", attempts: 1 },
-      b: { mode: "job", program: "crashes later", mount: "volume", attempts: 2, window: 60 },
+      b: { mode: "job", program: "crashes later", mount: "volume", stay: false, attempts: 2, window: 60 },
     },
     steps: [
       { fault: "partition", host: "a", seconds: 45 },
@@ -2277,7 +2340,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a restart returns to its volume after a start-first successor has exited with status 0": {
     seed: 1,
-    stack: { a: { healthCheck: true, mount: "volume", startFirst: true, restart: "on-failure" } },
+    stack: { a: { healthCheck: true, mount: "volume", stay: false, startFirst: true, restart: "on-failure" } },
     steps: [
       { do: "edit and deploy", service: "a", change: { program: "quick one-shot" }, wait: 5 },
       { do: "deploy the first file", wait: 5 },
@@ -2286,7 +2349,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a slot whose last task only has an older image is not taken for broken": {
     seed: 228118134,
-    stack: { a: { replicas: 3, mount: "volume", startFirst: true, rollback: { parallelism: 1 } } },
+    stack: { a: { replicas: 3, mount: "volume", stay: false, startFirst: true, rollback: { parallelism: 1 } } },
     steps: [
       { do: "edit and deploy", service: "a", change: { program: "crashes later" }, wait: 4 },
       { do: "deploy", wait: 0 },

@@ -38,7 +38,7 @@ export async function simulate(scenario: Scenario, options: SimOptions = {}): Pr
   const steps: Step[] = [{ do: "deploy" }, { do: "back up", wait: 0 }, ...scenario.steps];
   for (const step of steps) {
     if (violations().length > 0) break;
-    await take(world, withHost(swarm, step));
+    await take(world, step);
     if (scenario.steps.includes(step)) afterStep?.(swarm);
   }
   await cluster.time.advanceAsync(Math.max(cluster.faultyUntil, world.outside.changesUntil, cluster.now) - cluster.now);
@@ -55,7 +55,8 @@ function withHost(swarm: Observer, step: Step): Step {
   return { ...step, host: container?.host ?? "w1" };
 }
 
-async function take(world: SimWorld, step: Step): Promise<void> {
+export async function take(world: SimWorld, given: Step): Promise<void> {
+  const step = withHost(world.swarm, given);
   const { cluster, operator } = world;
   cluster.record(`STEP ${JSON.stringify(step)}`);
   if ("fault" in step) inject(cluster, step);
@@ -65,7 +66,7 @@ async function take(world: SimWorld, step: Step): Promise<void> {
 }
 
 /** Waits until the swarm has converged and stopped writing. Otherwise returns what is wrong. */
-async function settle(swarm: Observer, hasFailed: () => boolean): Promise<Violation | undefined> {
+export async function settle(swarm: Observer, hasFailed: () => boolean): Promise<Violation | undefined> {
   const { cluster } = swarm;
   /** The last write for each service; "" for other objects. */
   const writes = new Map<string, { at: number; what: string }>();

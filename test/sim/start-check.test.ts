@@ -1,7 +1,6 @@
 /** What a pinned task waits for before it starts: its files, its twin, or the choice of an existing volume. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { containerOf } from "../../src/swarm/specs/image-pin.ts";
 import { taskError } from "../../src/swarm/status/service-status.ts";
 import { isLive, isPlaced, isUp } from "./invariants/observer.ts";
 import { mountSourceOf } from "./invariants/specs.ts";
@@ -12,7 +11,7 @@ import { DATABASE, DatabaseWorld, database, VOLUME } from "./volume-moves/databa
 const SECOND = "app_b";
 const twin = { ...database, twin: true } as const;
 /** Its volume is b_data, and it starts when a test scales it up. */
-const newcomer = { stay: true, fromCompose: false, mount: "volume", replicas: 0 } as const;
+const newcomer = { mount: "volume", replicas: 0 } as const;
 
 const pass = ({ cluster }: DatabaseWorld, seconds = 30) => cluster.time.advanceAsync(seconds * 1000);
 const shown = (world: DatabaseWorld, name = SECOND) => world.tasksOf(name).filter(isLive).map(taskError).join("\n");
@@ -129,8 +128,6 @@ test(
     await world.perform({ do: "remove", service: "a" });
     await pass(world, 10);
     assert.deepEqual(runningOn(world), [home]);
-    await scale(world, 3);
-    assert.equal(new Set(runningOn(world)).size, 3);
     await world.call("POST", "/services/create", Spec);
     await pass(world);
     assert.match(shown(world, DATABASE), /^waiting for service app_b/);
@@ -188,10 +185,11 @@ for (const multipleWriters of [false, true]) {
 }
 
 test(
-  "a service that is created with a removed one's volume spreads its new slots",
+  "a service that is created with a removed one's volume spreads its separate replicas",
   withSecond({ ...database, replicas: 0 }, async (world) => {
     const { Spec } = await world.call("GET", `/services/${SECOND}`);
     for (const service of ["b", "a"] as const) await world.perform({ do: "remove", service });
+    Spec.Labels["skein.replica.volumes"] = "separate";
     await world.call("POST", "/services/create", Spec);
     await scale(world, 3);
     assert.equal(new Set(runningOn(world)).size, 3);
@@ -315,7 +313,7 @@ test(
 
 test(
   "a running task stays, and the warning's commands lead to the other copy",
-  withSecond({ mount: "volume" }, async (world) => {
+  withSecond({ mount: "volume", stay: false }, async (world) => {
     await pass(world, 10);
     const before = runningOn(world);
     const other = before.includes("w1") ? "w2" : "w1";
@@ -355,8 +353,7 @@ test("an empty mount point is neither moved nor backed up", () =>
 test("a twin waits while the host of a bind mount rejoins, and only a forced repin resets the record", () => {
   const bound = { stay: true, mount: "directory", constraint: "node.hostname==w1" } as const;
   return DatabaseWorld.run(1, { a: database, b: bound }, async (world) => {
-    const { view } = world.cluster;
-    const checkId = () => view.all("cluster")[0]?.volumePins.find((pin) => pin.serviceName === SECOND)?.checkId;
+    const checkId = () => world.swarm.pins.find((pin) => pin.serviceName === SECOND)?.checkId;
     await pass(world);
     const before = checkId();
     const { Spec } = await world.call("GET", `/services/${SECOND}`);
@@ -375,21 +372,19 @@ test("a twin waits while the host of a bind mount rejoins, and only a forced rep
 });
 
 test("a renamed service takes over the pin of the command, and waits", () =>
-  DatabaseWorld.run(1, { a: { ...database, stay: false }, b: { ...twin, stay: false, replicas: 0 } }, async (world) => {
-    world.isScripted = false;
-    const { Spec } = await world.call("GET", `/services/${SECOND}`);
+  DatabaseWorld.run(1, { a: database, b: { mount: "directory" } }, async (world) => {
+    await world.perform({ do: "pin", service: "b" });
+    await pass(world, 10);
+    const home = runningOn(world);
+    await createCopy(world, "app_c", "");
+    await pass(world, 10);
+    assert.match(shown(world, "app_c"), /^waiting for service app_b/);
     await world.perform({ do: "remove", service: "b" });
-    await world.perform({ do: "pin", service: "a" });
-    const home = world.pinnedTo;
-    await world.call("POST", "/services/create", Spec);
-    await scale(world, 1);
-    assert.match(shown(world), /^waiting for service app_a/);
-    await world.perform({ do: "remove", service: "a" });
     await pass(world);
-    assert.deepEqual(runningOn(world), [home]);
+    assert.deepEqual(runningOn(world, "app_c"), home);
   }));
 
-const onDirectory = { stay: true, mount: "directory", constraint: "node.hostname==w1" } as const;
+const onDirectory = { stay: true, fromCompose: false, mount: "directory", constraint: "node.hostname==w1" } as const;
 
 /** Creates a copy of the second service, whose bind mount has `prefix` before its path. */
 async function createCopy(world: DatabaseWorld, name: string, prefix: string, fields = {}): Promise<void> {
@@ -411,16 +406,6 @@ async function reboot(world: DatabaseWorld, host = "w1"): Promise<void> {
   await pass(world, 90);
 }
 
-/** Leaves the cluster object as version 0.4 stores it. */
-async function forgetTwins(world: DatabaseWorld): Promise<void> {
-  const { store } = world.cluster.leader ?? assert.fail("there is no leader");
-  await world.finish(
-    store.update((tx) => {
-      for (const cluster of tx.all("cluster")) tx.update("cluster", { ...cluster, twinPairs: [] });
-    }),
-  );
-}
-
 const runningTwins = (world: DatabaseWorld) => [SECOND, "app_c"].filter((name) => runningOn(world, name).length > 0);
 
 test("an update onto a twin's volume keeps the old task until the twin has stopped", () =>
@@ -438,35 +423,18 @@ test("an update onto a twin's volume keeps the old task until the twin has stopp
     assert.deepEqual(volumes(), [VOLUME]);
   }));
 
-for (const origin of ["were declared safe", "predate the record of twins"]) {
-  test(
-    `twins that ${origin} restart, update and scale in parallel`,
-    withSecond(onDirectory, async (world) => {
-      await createCopy(world, "app_c", "");
-      await world.call("POST", "/skein/v1/services/app_c/pin?multipleWriters=1");
-      await pass(world);
-      await world.call("POST", "/skein/v1/services/app_c/pin");
-      if (origin !== "were declared safe") await forgetTwins(world);
-      await reboot(world);
-      assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
-      for (const replicas of [0, 1]) await scale(world, replicas);
-      for (const name of [SECOND, "app_c"]) await reconfigure(world, name, { Env: ["TZ=UTC"] });
-      assert.equal(world.swarm.running.filter(({ request }) => request.config.Env?.includes("TZ=UTC")).length, 2);
-    }),
-  );
-}
-
 test(
-  "twins that predate the record of twins change to another directory together",
+  "twins that were once declared safe restart, update and scale in parallel",
   withSecond(onDirectory, async (world) => {
     await createCopy(world, "app_c", "");
     await world.call("POST", "/skein/v1/services/app_c/pin?multipleWriters=1");
     await pass(world);
     await world.call("POST", "/skein/v1/services/app_c/pin");
-    await forgetTwins(world);
-    const Mounts = [{ Type: "bind", Source: "/other/srv/b", Target: "/data" }];
-    for (const name of [SECOND, "app_c"]) await reconfigure(world, name, { Mounts });
-    assert.equal(world.swarm.running.filter(({ mounts }) => mounts[0]?.source === "/other/srv/b").length, 2);
+    await reboot(world);
+    assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
+    for (const replicas of [0, 1]) await scale(world, replicas);
+    for (const name of [SECOND, "app_c"]) await reconfigure(world, name, { Env: ["TZ=UTC"] });
+    assert.equal(world.swarm.running.filter(({ request }) => request.config.Env?.includes("TZ=UTC")).length, 2);
   }),
 );
 
@@ -479,78 +447,41 @@ test(
     await world.call("POST", "/skein/v1/services/app_c/pin");
     await pass(world);
     await scale(world, 1);
-    assert.match(warnings(world), /app_b is not pinned, so it does not wait for app_c/);
+    assert.match(warnings(world), /app_b can start beside app_c/);
     assert.match(shown(world), /^placed beside app_c\.1/);
     await reboot(world);
     assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
   }),
 );
 
-for (const [path, prefix] of [
-  ["the same path", ""],
-  ["a symbolic link", "/link"],
-] as const) {
-  test(
-    `the old twin with ${path} waits when it is scaled up again, even if the new one was reconfigured`,
-    withSecond(onDirectory, async (world) => {
-      await createCopy(world, "app_c", prefix);
-      await scale(world, 0);
-      await pass(world, 90);
-      await reconfigure(world, "app_c", { Env: ["TZ=UTC"] });
-      await scale(world, 1);
-      await reboot(world);
-      assert.match(shown(world), /^waiting for service app_c/);
-      assert.deepEqual(runningTwins(world), ["app_c"]);
-      await world.call("DELETE", "/services/app_c");
-      await pass(world);
-      assert.deepEqual([runningOn(world), world.cluster.view.all("cluster")[0]?.twinPairs], [["w1"], []]);
-    }),
-  );
+test(
+  "the old twin waits when it is scaled up again, even if the new one was reconfigured",
+  withSecond(onDirectory, async (world) => {
+    await createCopy(world, "app_c", "");
+    await scale(world, 0);
+    await pass(world, 120);
+    await reconfigure(world, "app_c", { Env: ["TZ=UTC"] });
+    await scale(world, 1);
+    await reboot(world);
+    assert.match(shown(world), /^waiting for service app_c/);
+    assert.deepEqual(runningTwins(world), ["app_c"]);
+    await world.call("DELETE", "/services/app_c");
+    await pass(world);
+    assert.deepEqual(runningOn(world), ["w1"]);
+  }),
+);
 
-  test(
-    `a twin with ${path} waits through deploys that change both, and starts once it differs`,
-    withSecond(onDirectory, async (world) => {
-      await createCopy(world, "app_c", prefix);
-      for (const order of [
-        [SECOND, "app_c"],
-        ["app_c", SECOND],
-      ]) {
-        for (const name of order) await reconfigure(world, name, { Env: [`FIRST=${order[0]}`] }, 10);
-        await pass(world, 90);
-        assert.deepEqual(runningTwins(world), [SECOND]);
-      }
-      await reconfigure(world, "app_c", { Env: ["ROLE=worker"] }, 70);
-      assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
-    }),
-  );
-
-  test(
-    `a twin with ${path} keeps waiting when the running service is reconfigured later`,
-    withSecond(onDirectory, async (world) => {
-      await createCopy(world, "app_c", prefix);
-      await pass(world, 90);
-      await reconfigure(world, SECOND, { Env: ["TZ=UTC"] });
-      await reconfigure(world, SECOND, { Command: ["nice"] });
-      inject(world.cluster, { fault: "power loss", host: "w1", seconds: 45 });
-      await pass(world, 90);
-      assert.match(shown(world, "app_c"), /^waiting for service app_b, .* and had the same image/);
-      assert.deepEqual([runningOn(world), runningOn(world, "app_c")], [["w1"], []]);
-      await world.perform({ do: "remove", service: "b" });
-      await pass(world);
-      assert.deepEqual(runningOn(world, "app_c"), ["w1"]);
-    }),
-  );
-
-  test(
-    `a twin with ${path} starts if the same deploy gives the running service another role`,
-    withSecond(onDirectory, async (world) => {
-      await createCopy(world, "app_c", prefix);
-      await pass(world, 5);
-      await reconfigure(world, SECOND, { Env: ["ROLE=worker"] }, 70);
-      assert.deepEqual([runningOn(world), runningOn(world, "app_c")], [["w1"], ["w1"]]);
-    }),
-  );
-}
+test(
+  "a twin keeps waiting whatever the variables of either become, and starts once its command differs",
+  withSecond(onDirectory, async (world) => {
+    await createCopy(world, "app_c", "");
+    await pass(world, 120);
+    for (const name of [SECOND, "app_c"]) await reconfigure(world, name, { Env: [`ROLE=${name}`] });
+    assert.deepEqual(runningTwins(world), [SECOND]);
+    await reconfigure(world, "app_c", { Command: ["nice"] });
+    assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
+  }),
+);
 
 for (const remedy of ["rm", "multiple writers"]) {
   test(
@@ -616,7 +547,7 @@ for (const remedy of ["repin", "volume rm"]) {
       await pass(world);
       assert.deepEqual([runningOn(world), shown(world)], [remedy === "repin" ? [late] : first, ""]);
       assert.deepEqual(
-        world.cluster.view.all("cluster")[0]?.volumePins.flatMap(({ lateAnswers }) => lateAnswers),
+        world.swarm.pins.flatMap(({ lateAnswers }) => lateAnswers),
         [],
       );
     }),
@@ -624,7 +555,7 @@ for (const remedy of ["repin", "volume rm"]) {
 }
 
 for (const mount of ["volume", "directory"] as const) {
-  for (const change of mount === "volume" ? ["nothing", "its command", "its node", "an unpin"] : ["nothing"]) {
+  for (const change of mount === "directory" ? ["nothing", "its command", "its node", "an unpin"] : ["nothing"]) {
     test(
       `a service with a ${mount} is pruned and renamed, and differs by ${change}`,
       withSecond({ mount }, async (world) => {
@@ -638,10 +569,9 @@ for (const mount of ["volume", "directory"] as const) {
         if (change === "an unpin") await world.call("POST", `/skein/v1/services/${SECOND}/unpin`);
         await world.call("POST", "/services/create", { ...Spec, Name: "app_c" });
         const { view } = world.cluster;
-        const pin = view.all("cluster")[0]?.volumePins.find(({ serviceName }) => serviceName === "app_c");
+        const pin = world.swarm.pins.find(({ serviceName }) => serviceName === "app_c");
         const isHeir = change === "nothing";
         assert.deepEqual([view.byName("service", "app_c")?.pinned, pin?.nodeId], [isHeir, isHeir ? home : undefined]);
-        assert.equal(/app_c is pinned, because/.test(warnings(world)), isHeir);
         if (!isHeir) return;
         await pass(world, 10);
         assert.deepEqual(runningOn(world, "app_c"), [home]);
@@ -649,17 +579,6 @@ for (const mount of ["volume", "directory"] as const) {
     );
   }
 }
-
-test(
-  "a twin waits although its image has another name",
-  withSecond(onDirectory, async (world) => {
-    const { Image } = (await world.call("GET", `/services/${SECOND}`)).Spec.TaskTemplate.ContainerSpec;
-    const digest = containerOf(world.tasksOf(SECOND)[0]?.spec)?.registryImage?.digest ?? Image.split("@")[1];
-    await createCopy(world, "app_c", "", { Image: `${Image.split("/")[0]}/mirror@${digest}` });
-    await pass(world);
-    assert.match(shown(world, "app_c"), /^waiting for service app_b/);
-  }),
-);
 
 test("a task that waits for its disk does not start when one update ends its pin and scales it to 0", () =>
   DatabaseWorld.run(1, { a: database }, async (world) => {

@@ -173,7 +173,7 @@ test("a user of the volume that would not be stopped fails the job before anythi
   const constraint = "node.hostname==w1";
   await DatabaseWorld.run(
     5,
-    { a: { ...database, constraint }, b: { mount: "shared volume", constraint } },
+    { a: { ...database, constraint }, b: { mount: "shared volume", stay: false, constraint } },
     async (world) => {
       await world.until("both run", () => world.isRunning("app_b"));
       await start(world, "stopped", "quick one-shot");
@@ -244,7 +244,7 @@ for (const isHeldByCommand of [false, true]) {
 test("after scaling up and down, jobs use the remaining slot's volume, also if the spare one's node is lost", async () => {
   await DatabaseWorld.run(7, { a: database }, async (world) => {
     world.isScripted = false;
-    await world.perform({ do: "edit and deploy", service: "a", change: { replicas: 2 } });
+    await world.perform({ do: "edit and deploy", service: "a", change: { replicas: 2, replicaVolumes: "separate" } });
     await world.cluster.time.advanceAsync(30_000);
     const spare = world.mountable.find((host) => host !== world.pinnedTo) ?? assert.fail("there is no second volume");
     await start(world, "stopped", "quick one-shot");

@@ -1,17 +1,14 @@
-/** What is checked before a move or a job stops a task, and a drain's move of a slot that has no pin. */
+/** What is checked before a move or a job stops a task. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isLong } from "../support/long-form.ts";
 import { RESTORED_ROWS } from "./fakes/disk.ts";
 import { isDown, reasonOf, stateOf } from "./invariants/observer.ts";
 import { inject } from "./scenario/faults.ts";
 import { SECOND_NS, special } from "./scenario/workload.ts";
 import { DATABASE, database, DatabaseWorld, VOLUME } from "./volume-moves/database.ts";
-import { faults, operations } from "./volume-moves/disturbances.ts";
 
 const onWorker = { ...database, constraint: "node.hostname==w1" } as const;
-const unpinned = { mount: "shared volume" } as const;
 
 /** This restarts nothing. */
 async function removeConstraints(world: DatabaseWorld, service: string): Promise<void> {
@@ -28,12 +25,6 @@ async function failureOf(world: DatabaseWorld, spec: object): Promise<string> {
   const reasons = world.tasksOf("job").map(reasonOf);
   await world.call("DELETE", "/services/job");
   return reasons.join();
-}
-
-async function downgrade(world: DatabaseWorld, host: string): Promise<void> {
-  world.cluster.host(host).lacksFeatures.add("move-checks");
-  inject(world.cluster, { fault: "daemon restart", host, seconds: 1 });
-  await world.cluster.time.advanceAsync(30_000);
 }
 
 test("a target that cannot start the task is refused or passed over, also if it changes during the copy", async () => {
@@ -140,88 +131,21 @@ for (const when of ["before the request", "just before the request", "while the 
   });
 }
 
-test("a drain moves unpinned services that share a volume, lists the rest, and pins nothing", async () => {
+test("a drain lists the volumes without a pin, which are moved by pinning them first", async () => {
   const { constraint } = onWorker;
-  const stack = {
-    a: { ...unpinned, constraint },
-    b: { mount: "read-only volume", constraint },
-    c: { mount: "volume", replicas: 2, constraint },
-  } as const;
+  const stack = { a: { ...database, stay: false, constraint }, b: { mount: "read-only volume", constraint } } as const;
   await DatabaseWorld.run(6, stack, async (world) => {
+    await world.until("both run", () => world.isRunning("app_b"));
     for (const service of ["app_a", "app_b"]) await removeConstraints(world, service);
     await world.cluster.time.advanceAsync(20_000);
     const { left } = await world.call("GET", "/skein/v1/nodes/w1/drain/volumes");
-    const reason = "it has several replicas and no pin; to move it, first run 'skein service pin app_c'";
-    assert.deepEqual(
-      left,
-      [1, 2].map((slot) => ({ task: `app_c.${slot}`, data: ["volume c_data"], reason })),
-    );
-    await assert.rejects(world.call("POST", "/skein/v1/services/app_c/move?slot=1&unpinned=1"), /not pinned/);
-    await world.move("w2", "&unpinned=1");
+    const reason = "it is not pinned; to move it, first run 'skein service pin app_a'";
+    assert.deepEqual(left, [{ task: "app_a.1", data: ["volume uploads"], reason }]);
+    await assert.rejects(world.move("w2"), /not pinned/);
+    await world.perform({ do: "pin", service: "a" });
+    await world.move("w2");
     await world.settle();
-    await world.perform({ do: "update --force", service: "a" });
-    await world.cluster.time.advanceAsync(20_000);
-    assert.deepEqual(
-      [world.cluster.host("w2").machine.running.length, world.mountable, world.pinnedTo],
-      [2, ["w2"], ""],
-    );
-    assert.deepEqual(world.records[0]?.unplacedSlots, []);
+    await world.until("both run", () => world.cluster.host("w2").machine.running.length === 2);
+    await world.isServed();
   });
-});
-
-test("an older node is not asked, and with an older manager a drain leaves unpinned volumes", async () => {
-  await DatabaseWorld.run(
-    7,
-    { a: database, b: { mount: "volume", constraint: "node.hostname==w1" } },
-    async (world) => {
-      const target = world.pinnedTo === "m2" ? "m1" : "m2";
-      await downgrade(world, target);
-      const { left } = await world.call("GET", "/skein/v1/nodes/w1/drain/volumes");
-      assert.match(left[0].reason, /^manager m\d moves only the volumes of pinned services/);
-      await assert.rejects(
-        world.call("POST", "/skein/v1/services/app_b/move?slot=1&unpinned=1"),
-        /moves only the volumes/,
-      );
-      const points: string[] = [];
-      world.cluster.points.on((point) => void points.push(point));
-      await world.move(target);
-      await world.settle();
-      assert.deepEqual([world.pinnedTo, points.includes(`before check on ${target}`)], [target, false]);
-    },
-  );
-});
-
-const disturbances: typeof faults = {
-  ...faults,
-  ...Object.fromEntries(
-    Object.entries(operations).filter(([name]) => ["cancel", "redeploy", "full target"].includes(name)),
-  ),
-  "a cancellation on a paused source": (scene) => {
-    const { world, source: host } = scene;
-    void world.begin({ do: "pause", host });
-    operations.cancel?.(scene);
-    world.cluster.time.after(30_000, () => void world.begin({ do: "activate", host }));
-  },
-};
-
-test("once a move has stopped an unpinned slot, no disturbance starts it without its data", async () => {
-  const phases = ["STOPPING", "FINAL", "COMMITTED"];
-  for (const [index, [name, apply]] of Object.entries(disturbances).entries()) {
-    for (const phase of phases.filter((_, at) => isLong || at === index % phases.length)) {
-      await DatabaseWorld.run(index, { a: unpinned }, async (world) => {
-        const [source = ""] = world.mountable;
-        const target = source === "w2" ? "w1" : "w2";
-        world.cluster.record(`PLAN ${name} at ${phase}`);
-        const off = world.cluster.points.on((point) => {
-          if (!point.startsWith(`stored ${phase}`)) return;
-          off();
-          apply({ world, source, target, backups: { first: [], previous: [] } });
-        });
-        await world.move(target, "&unpinned=1");
-        await world.settle();
-        await world.until("it runs", () => world.isRunning());
-        assert.deepEqual([world.records[0]?.stoppedSlots.length, world.pinnedTo], [1, ""]);
-      });
-    }
-  }
 });

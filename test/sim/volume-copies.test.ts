@@ -11,7 +11,7 @@ import { DATABASE, DatabaseWorld, database, VOLUME } from "./volume-moves/databa
 import { disturb, faults, restores } from "./volume-moves/disturbances.ts";
 
 const pass = (world: DatabaseWorld, seconds: number) => world.cluster.time.advanceAsync(seconds * 1000);
-const pinsOf = (world: DatabaseWorld) => world.cluster.view.all("cluster")[0]?.volumePins ?? [];
+const pinsOf = (world: DatabaseWorld) => world.swarm.pins;
 const warnings = (world: DatabaseWorld) =>
   copyFindings(world.cluster.view.all("node"), pinsOf(world)).map(({ code, name }) => `${code} ${name}`);
 const waitsFor = (world: DatabaseWorld, reason: RegExp, name = DATABASE) =>
@@ -314,7 +314,7 @@ test("a replica that starts on a clone has its own data, which a move of the ori
     await cloneToW2(world);
     world.isScripted = false;
     for (const host of ["m1", "m2"]) await world.perform({ do: "pause", host });
-    await world.perform({ do: "scale", service: "a", replicas: 2 });
+    await world.perform({ do: "edit and deploy", service: "a", change: { replicas: 2, replicaVolumes: "separate" } });
     await pass(world, 5);
     await world.perform({ do: "activate", host: "m1" });
     await world.perform({ do: "scale", service: "a", replicas: 1 });

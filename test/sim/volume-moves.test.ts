@@ -197,7 +197,7 @@ test("a stopped service moves, also off a drained node, and only the last ten mo
 test("each refusal leaves the task running", async () => {
   const stack = {
     a: { ...database, fromCompose: true, constraint: "node.hostname==w1" },
-    b: { mount: "volume" },
+    b: { mount: "volume", stay: false },
     c: { stay: true, mount: "directory" },
   } as const;
   await DatabaseWorld.run(8, stack, async (world) => {

@@ -1,10 +1,11 @@
 /** A simulated swarm: hosts, network, registry, store and the current leader, with a log of all that happens. */
 import assert from "node:assert/strict";
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { Emitter } from "../../../src/base/async.ts";
 import { createLogger, type Logger, nullLogger } from "../../../src/base/log.ts";
 import { VirtualClock } from "../../../src/base/time/virtual-clock.ts";
 import { markRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
+import { allPins } from "../../../src/swarm/manager/data/pins/records.ts";
 import { awaitSessions } from "../../../src/swarm/manager/dispatcher/status.ts";
 import type { Reader } from "../../../src/swarm/store/memory.ts";
 import { ObjectStore, type StoreChange } from "../../../src/swarm/store/store.ts";
@@ -81,6 +82,10 @@ export class SimCluster {
   get view(): Reader {
     assert.ok(this.#observer);
     return this.#observer.view;
+  }
+
+  get pins(): readonly VolumePin[] {
+    return allPins(this.view);
   }
 
   get managers(): SimHost[] {

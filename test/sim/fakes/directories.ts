@@ -1,11 +1,12 @@
 /** What the check before a start, and the search before a first pin, see of a simulated machine's volumes. */
 import type { DirectoryDisk } from "../../../src/engine/volumes/directory-records.ts";
 import type { FoundVolume } from "../../../src/swarm/calls/search-calls.ts";
-import type { SimMachine } from "./machine.ts";
+import { EXTERNAL_VOLUME, type SimMachine } from "./machine.ts";
 
 const ROW_BYTES = 1024;
 
 export function describeSimVolume(machine: SimMachine, name: string): FoundVolume | undefined {
+  if (name === EXTERNAL_VOLUME) return { name, dataId: "", generation: 0, hasOptions: true };
   if (!machine.volumes.has(name) && !machine.isSealed(name)) return undefined;
   const { rows, dataId = "", generation = 0 } = machine.describeVolume(name);
   const hasFiles = rows > 0 && !machine.isSealed(name) && !machine.unmounted.has(name);
@@ -19,7 +20,7 @@ export function describeSimVolume(machine: SimMachine, name: string): FoundVolum
 
 export const simDirectoryDisk = (machine: SimMachine): DirectoryDisk => ({
   async examine({ source }) {
-    if (source.startsWith("/") || machine.isSealed(source)) return undefined;
+    if (source.startsWith("/") || source === EXTERNAL_VOLUME || machine.isSealed(source)) return undefined;
     const path = `/volumes/${source}`;
     const content = machine.volumes.get(source);
     if (!content) return { path };

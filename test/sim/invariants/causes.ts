@@ -14,7 +14,7 @@ import {
   isRollingOut,
   isStateful,
   meetsConstraints,
-  mountSourceOf,
+  mountSourcesOf,
   neverRestarts,
   rolloutOf,
   isOutdated,
@@ -27,7 +27,10 @@ const isNeededForVolume = (swarm: Observer, task: Task, since = swarm.decidedSin
     .flatMap((moves) => moves ?? [])
     .some(
       ({ sourceNodeId, stoppedAt, resumedAt, volumes }) =>
-        sourceNodeId === task.nodeId && stoppedAt && !resumedAt && volumes.includes(mountSourceOf(task)),
+        sourceNodeId === task.nodeId &&
+        stoppedAt &&
+        !resumedAt &&
+        mountSourcesOf(task).some((name) => volumes.includes(name)),
     );
 
 /** `skein compose stop` or `restart` has named the task's service since then. */
@@ -60,11 +63,11 @@ export function isEvicted(swarm: Observer, task: Task): boolean {
 /** Whether the slot's pin has followed its volume away from the task's node. */
 const hasSupersededCopy = (swarm: Observer, task: Task): boolean =>
   swarm.intentOf(task).definition.stay === true &&
-  (swarm.view.all("cluster")[0]?.volumePins ?? []).some(
+  swarm.pins.some(
     ({ serviceName, slot, source, nodeId, displaced }) =>
       serviceName === task.serviceAnnotations?.name &&
       slot === task.slot &&
-      source === mountSourceOf(task) &&
+      mountSourcesOf(task).includes(source) &&
       (displaced ? nodeId === task.nodeId : nodeId !== task.nodeId),
   );
 
@@ -73,7 +76,9 @@ const hasLostItsVolumeAccess = (swarm: Observer, task: Task): boolean =>
   swarm.intentOf(task).name === JOB &&
   swarm.volumeMoves
     .since("", swarm.decidedSince)
-    .some((moves) => moves?.some(({ error, volumes }) => error !== "" && volumes.includes(mountSourceOf(task))));
+    .some((moves) =>
+      moves?.some(({ error, volumes }) => error !== "" && mountSourcesOf(task).some((name) => volumes.includes(name))),
+    );
 
 export function failsOver(swarm: Observer, task: Task): boolean {
   const nodes = swarm.recentNodes(task.nodeId);

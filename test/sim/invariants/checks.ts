@@ -3,8 +3,8 @@ import { type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docke
 import { WRITES_NOTHING } from "../fakes/disk.ts";
 import { NESTED_PATH } from "../fakes/machine.ts";
 import { special } from "../scenario/workload.ts";
-import { allOf, type Invariant, isDown, isDraining, isLive, type Observer, replicasOf, taskName } from "./observer.ts";
-import { meetsConstraints, mountSourceOf } from "./specs.ts";
+import { allOf, type Invariant, isDown, isLive, type Observer, taskName } from "./observer.ts";
+import { mountSourceOf } from "./specs.ts";
 
 const { COPYING, STOPPING, COMMITTED } = VolumeMove_Phase;
 
@@ -50,7 +50,7 @@ const restoresDoNotAwaitTheirNode: Invariant = (swarm, fail) =>
   swarm.onOverdue(({ id, spec }) => {
     if (spec?.annotations?.labels["skein.volume.access"] !== "replace") return [];
     return swarm.view.tasksOfService(id).flatMap((task) => {
-      const all = swarm.view.all("cluster")[0]?.volumePins ?? [];
+      const all = swarm.pins;
       const pins = all.filter(({ source, provisional }) => source === mountSourceOf(task) && !provisional);
       const isLost =
         pins.length > 0 && pins.every(({ nodeId }) => nodeId !== "" && isDown(swarm.view.get("node", nodeId)));
@@ -58,38 +58,4 @@ const restoresDoNotAwaitTheirNode: Invariant = (swarm, fail) =>
     });
   }, fail);
 
-const stoppedSlotsStartWithTheirData: Invariant = (swarm, fail) => {
-  /** By slot, until it has a node again. */
-  const stopped = new Map<string, { move: VolumeMove; home: string }>();
-  onPhase(swarm, STOPPING, (move) => {
-    for (const key of move.withUnpinned ? move.stoppedSlots : []) stopped.set(key, { move, home: move.sourceNodeId });
-  });
-  onPhase(swarm, COMMITTED, ({ id, targetNodeId }) => {
-    for (const one of stopped.values()) if (one.move.id === id) one.home = targetNodeId;
-  });
-  swarm.cluster.restored.on(() => stopped.clear());
-  swarm.onService((service) => {
-    if (replicasOf(service) === 0)
-      for (const key of stopped.keys()) if (key.startsWith(service.id)) stopped.delete(key);
-  });
-  swarm.onAssignment((task) => {
-    const key = `${task.serviceId}.${task.slot}`;
-    const { move, home = "" } = stopped.get(key) ?? {};
-    stopped.delete(key);
-    if (!move?.volumes.includes(mountSourceOf(task)) || swarm.intentOf(task).definition.stay) return;
-    const isRuledOut = swarm
-      .recentNodes(home)
-      .some((node) => !node || isDraining(node) || !meetsConstraints(task.spec, node));
-    if (task.nodeId !== home && !isRuledOut)
-      fail(`${taskName(task)} is placed on ${task.nodeId}, and a move left its data on ${home}`);
-    if (task.nodeId === home && task.volumeWarning !== "")
-      fail(`${taskName(task)} has its data, and reports: ${task.volumeWarning}`);
-  });
-};
-
-export const checksComeFirst = allOf(
-  stopsAreChecked,
-  emptyRestoresNeedConsent,
-  restoresDoNotAwaitTheirNode,
-  stoppedSlotsStartWithTheirData,
-);
+export const checksComeFirst = allOf(stopsAreChecked, emptyRestoresNeedConsent, restoresDoNotAwaitTheirNode);

@@ -2,8 +2,10 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
+import type { SimHost } from "../cluster/host.ts";
 import { hostNameOf } from "../fakes/hardware.ts";
 import { fullName, isGlobal, isJob, JOB, MISTYPED_TAG, prerequisiteOf, special } from "../scenario/workload.ts";
+import { nameOf } from "./declarations.ts";
 import {
   awaitsImage,
   awaitsRoom,
@@ -24,8 +26,10 @@ import {
   fits,
   isFinal,
   isOutdated,
+  keepsReplicasApart,
   meetsConstraints,
   mountSourceOf,
+  mountSourcesOf,
   releaseIn,
 } from "./specs.ts";
 
@@ -51,7 +55,7 @@ function mayLackImage(swarm: Observer, object: Task | Service): boolean {
 function wasDoomed(swarm: Observer, task: Task): boolean {
   if (![TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task))) return false;
   const { stay } = swarm.intentOf(task).definition;
-  const [reason, wasPruned] = [reasonOf(task), swarm.didSince(0, "prune", "keep pruning")];
+  const [reason, wasPruned] = [reasonOf(task), swarm.didSince(0, "prune", "keep pruning", "volume rm")];
   if (reason.includes(special.path)) return hostNameOf(task.nodeId) !== special.host;
   if (reason.includes("No such image")) return mayLackImage(swarm, task);
   const container = swarm.containers.get(task.id);
@@ -72,9 +76,9 @@ function shouldFindItsNode(swarm: Observer, task: Task): boolean {
   // It chooses the zone first, without regard to failures.
   if (task.spec?.placement?.preferences.length) return false;
   // A restore may have put the slot's data on another node.
-  const hasDataHere = swarm.view
-    .all("cluster")[0]
-    ?.volumePins.some((pin) => !pin.provisional && pin.nodeId === task.nodeId && pin.source === mountSourceOf(task));
+  const hasDataHere = swarm.pins.some(
+    (pin) => !pin.provisional && pin.nodeId === task.nodeId && pin.source === mountSourceOf(task),
+  );
   if (definition.stay && hasDataHere && swarm.didSince(0, "run a job")) return false;
   const needsThatNode =
     reasonOf(task).includes(special.path) ||
@@ -128,16 +132,14 @@ function hasUnreadyPrerequisite(swarm: Observer, service: Service): boolean {
 
 /** A backup job needs its volume pinned to exactly one node, which can take it. */
 function hasNoSite(swarm: Observer, task: Task): boolean {
-  const pins = swarm.view
-    .all("cluster")[0]
-    ?.volumePins.filter(({ source, provisional }) => source === mountSourceOf(task) && !provisional);
-  const inUse = pins?.filter(({ serviceName, slot }) => {
+  const pins = swarm.pins.filter(({ source, provisional }) => source === mountSourceOf(task) && !provisional);
+  const inUse = pins.filter(({ serviceName, slot }) => {
     const service = swarm.view.byName("service", serviceName);
     if (service?.spec?.mode.case !== "replicated") return service !== undefined;
     const hasTask = swarm.view.tasksOfService(service.id).some((other) => other.slot === slot && isLive(other));
     return hasTask || slot <= service.spec.mode.value.replicas;
   });
-  const [nodeId, another] = new Set((inUse?.length ? inUse : pins)?.map((pin) => pin.nodeId));
+  const [nodeId, another] = new Set((inUse.length ? inUse : pins).map((pin) => pin.nodeId));
   return (
     !nodeId || another !== undefined || !fits(swarm, task, nodeId) || isUsedByJob(swarm, nodeId, mountSourceOf(task))
   );
@@ -150,10 +152,10 @@ const isUsedByJob = (swarm: Observer, nodeId: string, volume: string | undefined
 function cannotFindData(swarm: Observer, task: Task, reason: string): boolean {
   if (reason.includes("was cloned")) return swarm.didSince(0, "clone");
   const volume = mountSourceOf(task);
-  const pins = swarm.view.all("cluster")[0]?.volumePins.filter((pin) => pin.source === volume) ?? [];
+  const pins = swarm.pins.filter((pin) => pin.source === volume);
   const own = pins.find((pin) => `${pin.serviceName}.${pin.slot}` === swarm.slotOf(task));
   if (!own?.dataId) return swarm.didSince(0, "rejoin");
-  const isDeletable = swarm.didSince(0, "prune", "keep pruning", "restore");
+  const isDeletable = swarm.didSince(0, "prune", "keep pruning", "volume rm", "restore");
   return (
     isDeletable &&
     !swarm.cluster.hosts.some(({ disk }) => disk.isMountable(volume) && disk.recordOf(volume)?.dataId === own.dataId)
@@ -169,7 +171,7 @@ function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
   if (reason.startsWith("waiting for its files"))
     return (
       swarm.cluster.host(task.nodeId).disk.rowsOf(mountSourceOf(task)) === 0 &&
-      swarm.didSince(0, "prune", "keep pruning")
+      swarm.didSince(0, "prune", "keep pruning", "volume rm")
     );
   if (stateOf(task) !== TaskState.PENDING || reason === "") return false;
   if (swarm.intentOf(task).name === JOB) return hasNoSite(swarm, task);
@@ -177,6 +179,22 @@ function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
     return swarm.cluster.hosts.filter(({ disk }) => disk.rowsOf(mountSourceOf(task)) > 0).length > 1;
   const [, twin] = /^waiting for service (\w+), which writes/.exec(reason) ?? [];
   if (twin) return swarm.view.tasksOfService(swarm.view.byName("service", twin)?.id ?? "").some(isLive);
+  if (reason.includes("has had only one replica")) {
+    const { stay, multipleWriters } = swarm.intentOf(service).definition;
+    const mayHaveData = swarm.containers
+      .values()
+      .some(({ mounts }) => mounts.some(({ source }) => mountSourcesOf(task).includes(source)));
+    return Boolean(stay) && !multipleWriters && !keepsReplicasApart(service) && replicasOf(service) > 1 && mayHaveData;
+  }
+  if (reason.includes("another replica's volume")) {
+    const isTaken = (id: string) => swarm.pins.some((pin) => pin.serviceName === nameOf(service) && pin.nodeId === id);
+    const free = swarm.cluster.hosts.filter(({ nodeId }) => fits(swarm, task, nodeId) && !isTaken(nodeId));
+    return keepsReplicasApart(service) && free.length === 0;
+  }
+  if (reason.includes("no node has them all")) {
+    const hasAll = ({ machine }: SimHost) => mountSourcesOf(task).every((name) => machine.volumes.has(name));
+    return !swarm.cluster.hosts.some(hasAll) || swarm.didSince(0, "release", "unpin");
+  }
   if (reason.includes("without --hold")) return swarm.didSince(0, "release", "run a job");
   if (/removed node|the current copy/.test(reason)) return cannotFindData(swarm, task, reason);
   const [, host, source] = /waiting for node (\w+), which has (?:volume|bind mount) ([\w/.]+)/.exec(reason) ?? [];

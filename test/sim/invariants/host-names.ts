@@ -5,10 +5,9 @@ import { type Invariant, taskName } from "./observer.ts";
 
 export const hostnameOf = ({ id, request }: SimContainer): string => request.config.Hostname || id.slice(0, 12);
 
-const isPinnedByDeploy = ({ spec }: Service): boolean =>
-  ["skein.compose.node", "skein.placement.stay"].every((label) => spec?.annotations?.labels[label]);
-
 export const pinnedSlotsKeepTheirHostNames: Invariant = (swarm, fail) => {
+  const isPinnedByDeploy = (service: Service) =>
+    service.spec?.annotations?.labels["skein.compose.node"] && swarm.intentOf(service).definition.stay;
   const slotOf = (task: Task) => `${task.serviceAnnotations?.name}.${task.slot}`;
   /** The name of the slot's last task that the managers saw running, for as long as the slot has had a pin since. */
   const known = new Map<string, string>();
@@ -19,14 +18,15 @@ export const pinnedSlotsKeepTheirHostNames: Invariant = (swarm, fail) => {
   });
   const pinnedSlots = () =>
     new Set(
-      (swarm.view.all("cluster")[0]?.volumePins ?? []).flatMap(({ serviceName, slot, provisional }) => {
+      swarm.pins.flatMap(({ serviceName, slot, provisional }) => {
         const service = swarm.view.byName("service", serviceName);
         const applies = !service || isPinnedByDeploy(service);
         return applies && !provisional ? `${serviceName}.${slot}` : [];
       }),
     );
   swarm.cluster.commits.on((changes) => {
-    if (known.size === 0 || changes.every(({ kind }) => kind !== "cluster" && kind !== "service")) return;
+    if (known.size === 0 || changes.every(({ kind }) => kind !== "cluster" && kind !== "pin" && kind !== "service"))
+      return;
     const pinned = pinnedSlots();
     for (const slot of known.keys()) if (!pinned.has(slot)) known.delete(slot);
   });

@@ -2,14 +2,14 @@
  * What invariants may look at: the containers, the objects as a client could list them, and what the operator asked for.
  * Nothing in this folder imports code from `src/`, or a wrong predicate there would vouch for itself.
  */
-import type { Node, Service, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { ContainerEvent, SimContainer } from "../fakes/machine.ts";
 import type { Intent, Operator } from "../scenario/operator.ts";
 import type { Outside } from "../scenario/outside.ts";
-import { isGlobal } from "../scenario/workload.ts";
+import { isGlobal, writesPlainVolume } from "../scenario/workload.ts";
 import { Versions } from "./versions.ts";
 
 /** Subscribes to what it needs, and calls `fail` with a description of each violation. */
@@ -188,6 +188,10 @@ export class Observer {
     return this.cluster.view;
   }
 
+  get pins(): readonly VolumePin[] {
+    return this.cluster.pins;
+  }
+
   get running(): SimContainer[] {
     return this.cluster.hosts.flatMap(({ machine }) => machine.running);
   }
@@ -249,23 +253,22 @@ export class Observer {
     return this.tasks.get(taskId) as Task;
   }
 
-  /** `stay` is also set while the service has the command's pin. */
+  /** Here `stay` says whether the service is pinned: by a command, by its label, or by default. */
   intentOf(object: Task | Service): Intent {
     const isTask = "slot" in object;
-    const labels = (isTask ? object.serviceAnnotations : object.spec?.annotations)?.labels;
-    let intent = this.operator.intentOf(labels);
-    // A rollback target takes the pin of a spec that it skips.
-    if (labels?.["skein.placement.stay"] === "true" && !intent.definition.stay) {
-      const multipleWriters = labels["skein.placement.writers"] === "multiple";
-      intent = { ...intent, definition: { fromCompose: false, ...intent.definition, stay: true, multipleWriters } };
-    }
+    // A rollback target takes the labels of a spec that it skips, and an operator may add one.
+    const labels = (isTask ? object.serviceAnnotations : object.spec?.annotations)?.labels ?? {};
+    const intent = this.operator.intentOf(labels);
+    const { definition } = intent;
     const service = isTask ? this.view.get("service", object.serviceId) : object;
-    return service?.pinned
-      ? {
-          ...intent,
-          definition: { ...intent.definition, stay: true, ...(service.multipleWriters && { multipleWriters: true }) },
-        }
-      : intent;
+    const label = labels["skein.placement.stay"];
+    const isRequested = service?.pinned || (label === "true" && !service?.unpinned);
+    const mayBeDefault = !service?.unpinned && label !== "false" && !isGlobal(definition);
+    const stay =
+      isRequested || (mayBeDefault && (writesPlainVolume(definition) || service?.readsPinnedVolume === true));
+    const multipleWriters = service?.multipleWriters || labels["skein.placement.writers"] === "multiple";
+    if (stay === Boolean(definition.stay) && multipleWriters === Boolean(definition.multipleWriters)) return intent;
+    return { ...intent, definition: { ...definition, stay, multipleWriters } };
   }
 
   /** It survives the removal of the service, as its volumes do. */

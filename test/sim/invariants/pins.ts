@@ -59,7 +59,7 @@ export const deploysKeepPinnedSlotsRunning = allOf(replacementsCanRun, waitsForD
 
 /** A new replica that shares a local volume goes to a node where another replica has it, never to an empty copy. */
 export const newReplicasJoinSharedVolumes: Invariant = (swarm, fail) => {
-  const storedPins = () => swarm.view.all("cluster")[0]?.volumePins ?? [];
+  const storedPins = () => swarm.pins;
   // An assignment writes its own pin, so it is judged by the pins before its commit.
   let earlierPins = storedPins();
   let latestPins = earlierPins;
@@ -92,7 +92,7 @@ function needsImageOf(service: Service, task: Task, id: string): boolean {
 
 export const pruningSparesPinnedSlots: Invariant = (swarm, fail) =>
   void swarm.operator.prunes.on(({ nodeId, volumes, imageIds }) => {
-    for (const pin of swarm.view.all("cluster")[0]?.volumePins ?? []) {
+    for (const pin of swarm.pins) {
       const service = swarm.view.byName("service", pin.serviceName);
       if (!service || pin.nodeId !== nodeId || pin.provisional) continue;
       const last = swarm

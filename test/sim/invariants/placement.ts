@@ -21,6 +21,7 @@ import {
 import {
   awaitsItsData,
   fits,
+  groupOf,
   isOutdated,
   joinsItsReplicas,
   meetsConstraints,
@@ -61,6 +62,8 @@ function mayFollowData(swarm: Observer, task: Task): boolean {
   // A first pin goes to a node that already has files in the volume.
   const { machine } = swarm.cluster.host(hostNameOf(task.nodeId));
   if (swarm.intentOf(task).definition.stay && describeSimVolume(machine, mountSourceOf(task))?.files) return true;
+  const { stay, multipleWriters } = swarm.intentOf(task).definition;
+  if (stay && (multipleWriters || groupOf(swarm, task).length > 0)) return true;
   const isRelated = (one: Task) =>
     swarm.slotOf(one) === swarm.slotOf(task) ||
     ((one.serviceId !== task.serviceId || joinsItsReplicas(task)) && mountSourceOf(one) === mountSourceOf(task));

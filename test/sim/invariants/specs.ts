@@ -113,9 +113,9 @@ export function awaitsItsData(swarm: Observer, task: Task, service: Service): bo
   const { stay, mode } = swarm.intentOf(service).definition;
   const spec = service.spec?.task;
   if (!stay || mode || isDeepStrictEqual(task.spec?.placement?.constraints, spec?.placement?.constraints)) return false;
-  return (swarm.view.all("cluster")[0]?.volumePins ?? []).some(({ serviceName, slot, source, nodeId }) => {
+  return swarm.pins.some(({ serviceName, slot, source, nodeId }) => {
     if (serviceName !== service.spec?.annotations?.name || slot !== task.slot) return false;
-    if (source !== mountSourceOf({ ...task, spec }) || (task.nodeId || nodeId) !== nodeId) return false;
+    if (!mountSourcesOf({ ...task, spec }).includes(source) || (task.nodeId || nodeId) !== nodeId) return false;
     const node = swarm.view.get("node", nodeId);
     return node !== undefined && !meetsConstraints(spec, node);
   });
@@ -234,6 +234,24 @@ export const drainDeadlineOf = (node: Node | undefined): number =>
 
 /** Docker gives up a node this long after its last heartbeat. */
 export const RETURN_MS = 15_000;
+
+/** The other services that mount one of the task's volumes, and those that share their other volumes. */
+export function groupOf(swarm: Observer, task: Task): Service[] {
+  const volumesOf = (spec: Task["spec"]) => mountSourcesOf({ ...task, spec }).filter((source) => /^\w/.test(source));
+  const others = swarm.view.all("service").filter(({ id }) => id !== task.serviceId);
+  const volumes = new Set(volumesOf(task.spec));
+  const group = new Set<Service>();
+  for (const volume of volumes) {
+    for (const service of others.filter(({ spec }) => volumesOf(spec?.task).includes(volume))) {
+      group.add(service);
+      for (const other of volumesOf(service.spec?.task)) volumes.add(other);
+    }
+  }
+  return [...group];
+}
+
+export const keepsReplicasApart = ({ spec }: Service): boolean =>
+  spec?.annotations?.labels["skein.replica.volumes"] === "separate" || spec?.task?.placement?.maxReplicas === 1n;
 
 export const joinsItsReplicas = ({ serviceAnnotations }: Task): boolean =>
   serviceAnnotations?.labels["skein.replica.volumes"] === "shared";

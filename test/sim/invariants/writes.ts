@@ -3,7 +3,9 @@ import { type Task, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.j
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { restoreTimeOf } from "../fakes/disk.ts";
 import type { SimContainer } from "../fakes/machine.ts";
+import { nameOf } from "./declarations.ts";
 import { type Invariant, isDown, isWanted, type Observer, stateOf, taskName } from "./observer.ts";
+import { mountSourcesOf } from "./specs.ts";
 
 /** What a slot has written. A move keeps the content's identity; a restore and a clone have their own. */
 interface Written {
@@ -44,13 +46,27 @@ export const noWriteIsLost: Invariant = (swarm, fail) => {
     const isPinned = now.definition.stay && before.definition.stay && now.definition.mount === before.definition.mount;
     if (!isPinned) unpinnedAt.set(now.name, swarm.now);
   });
+  const isMounted = ({ task, volume }: Written) => {
+    const service = swarm.view.byName("service", nameOf(task));
+    return service && mountSourcesOf({ ...task, spec: service.spec?.task }).includes(volume);
+  };
   const wasGivenUp = (task: Task, since: number) =>
     (unpinnedAt.get(swarm.intentOf(task).name) ?? 0) >= since - 5_000 ||
     operator.history.some((one) => one.at >= since && (one.do === "unpin" || (one.do === "release" && !one.hold)));
+  operator.deletions.on(({ content }) => {
+    for (const [slot, written] of bySlot) if (written.content === content && !isMounted(written)) bySlot.delete(slot);
+  });
+  // A removed service's pins end with their node.
+  cluster.changes.on(({ action }) => {
+    for (const [slot, written] of action === "remove" ? bySlot : []) {
+      const hasLostNode = cluster.hosts.some(({ nodeIds }) => nodeIds.some((id) => !swarm.view.get("node", id)));
+      if (hasLostNode && !swarm.view.byName("service", nameOf(written.task))) bySlot.delete(slot);
+    }
+  });
   // Restored managers know no pin that was made since their backup.
   cluster.restored.on(() => {
     const backedUpAt = operator.history.findLast((one) => one.do === "back up")?.at ?? swarm.now;
-    const pins = swarm.view.all("cluster")[0]?.volumePins ?? [];
+    const pins = swarm.pins;
     for (const [slot, { task, volume }] of bySlot) {
       const isKnown = pins.some(
         (pin) => `${pin.serviceName}.${pin.slot}` === slot && pin.source === volume && pin.dataId,
@@ -83,7 +99,7 @@ export const noWriteIsLost: Invariant = (swarm, fail) => {
     // A volume that was deleted, created again and filled by another service counts as current.
     const mayBeRecreated =
       definition.mount === "shared volume" &&
-      swarm.didSince(0, "prune", "keep pruning") &&
+      swarm.didSince(0, "prune", "keep pruning", "volume rm") &&
       (disk.rowsOf(written.volume) > 0 || written.rows === 0);
     if (restoreTimeOf(content) <= restoreTimeOf(written.content) && !mayBeRecreated)
       fail(`${what} without what it wrote to ${written.volume} on ${written.task.nodeId}`);
@@ -101,6 +117,6 @@ export const supersededCopiesAreSetAside: Invariant = (swarm, fail) => {
         return newer ? `the superseded volume ${volume} can be mounted on ${name}` : [];
       }),
     );
-  const isTracked = () => Boolean(swarm.view.all("cluster")[0]?.volumePins.length);
+  const isTracked = () => Boolean(swarm.pins.length);
   swarm.onLasting(15_000, find, fail, () => swarm.isCalm() && isTracked() && hosts.every(({ isOnline }) => isOnline));
 };

@@ -1,7 +1,7 @@
 /** Generates rollouts of service `a`, while the world that decides which of its versions work changes. */
 import fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
-import { oneOf, sometimes, weighted, yes } from "./choices.ts";
+import { oneOf, sometimes, stayLabel, weighted, yes } from "./choices.ts";
 import { stories } from "./stories.ts";
 
 const service = oneOf("a");
@@ -15,7 +15,7 @@ const definition = fc.record({
   program: sometimes(10, oneOf("worker", "quick one-shot")),
   healthCheck: sometimes(35, yes),
   mount: sometimes(35, oneOf("volume", "volume", "volume per slot", "nfs")),
-  stay: sometimes(25, yes),
+  stay: stayLabel(15, 45),
   network: sometimes(20, oneOf(true, "host", "host")),
   secret: sometimes(10, yes),
   startFirst: sometimes(25, yes),
@@ -105,6 +105,7 @@ export const settledScenarios = fc
     replicas: oneOf(1, 2, 3),
     healthCheck: sometimes(35, yes),
     mount: sometimes(30, oneOf("volume per slot", "nfs")),
+    stay: sometimes(60, oneOf(false)),
     startFirst: sometimes(25, yes),
     parallelism: sometimes(20, oneOf(2)),
     onFailure: sometimes(40, oneOf("rollback", "continue")),

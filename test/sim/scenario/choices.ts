@@ -11,5 +11,12 @@ export const sometimes = <T>(percent: number, arbitrary: fc.Arbitrary<T>) =>
     { weight: percent, arbitrary },
   );
 
+/** The label `skein.placement.stay`, with the percentages of its two values. */
+export const stayLabel = (pinned: number, unpinned: number) =>
+  sometimes(
+    pinned + unpinned,
+    fc.oneof({ weight: pinned, arbitrary: yes }, { weight: unpinned, arbitrary: fc.constant(false) }),
+  );
+
 export const weighted = (...choices: [number, fc.Arbitrary<unknown>][]) =>
   fc.oneof(...choices.map(([weight, arbitrary]) => ({ weight, arbitrary })));

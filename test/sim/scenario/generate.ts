@@ -2,7 +2,7 @@
 import fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
 import { changingWorlds } from "./changing-worlds.ts";
-import { oneOf, sometimes, weighted, yes } from "./choices.ts";
+import { oneOf, sometimes, stayLabel, weighted, yes } from "./choices.ts";
 import { databaseSubjects } from "./databases.ts";
 import type { Scenario, Step } from "./types.ts";
 import {
@@ -61,7 +61,7 @@ const traits = fc.record({
   network: sometimes(40, yes),
   serves: sometimes(60, oneOf("clients", "clients and peers")),
   secret: sometimes(20, yes),
-  stay: sometimes(20, yes),
+  stay: stayLabel(15, 40),
   after: sometimes(30, yes),
   label: sometimes(25, label),
   trial: sometimes(8, oneOf(false)),
@@ -71,6 +71,7 @@ const traits = fc.record({
 const archetypes: Definition[] = [
   { mount: "volume", healthCheck: true },
   { mount: "volume", stay: true },
+  { mount: "volume", stay: false },
   { mount: "plugin", stay: true },
   { mount: "directory of one node", stay: true },
   { mount: "shared volume", grace: 70, replicas: 2 },
@@ -233,7 +234,7 @@ const releases = focused(
     image: sometimes(50, oneOf(...imageKinds)),
     download: oneOf(6, 12),
     mount: sometimes(40, oneOf("volume", "volume per slot", "nfs")),
-    stay: sometimes(20, yes),
+    stay: stayLabel(15, 40),
     port: sometimes(25, oneOf("host")),
     reserve: sometimes(25, reserve),
     maxPerNode: sometimes(25, oneOf(1)),
@@ -280,7 +281,7 @@ const badReleases = focused(
     image: sometimes(25, oneOf(...imageKinds)),
     healthCheck: sometimes(35, yes),
     mount: sometimes(30, oneOf("volume", "volume per slot", "nfs")),
-    stay: sometimes(15, yes),
+    stay: stayLabel(10, 45),
     maxPerNode: sometimes(20, oneOf(1)),
     port: sometimes(10, oneOf("host")),
     attempts: sometimes(15, oneOf(1, 2)),
@@ -300,7 +301,7 @@ const demands = focused(
     mode: sometimes(20, oneOf("global")),
     replicas: oneOf(1, 2, 4),
     mount: oneOf("tmpfs", "tmpfs", "volume"),
-    stay: sometimes(20, yes),
+    stay: stayLabel(15, 40),
     port: sometimes(30, oneOf("host")),
     reserve: sometimes(40, reserve),
     constraint: sometimes(50, constraint),
@@ -349,6 +350,7 @@ const restarts = focused(
     maxConcurrent: sometimes(50, oneOf(1, 2)),
     program: sometimes(60, program),
     mount: sometimes(50, oneOf("volume", "nfs")),
+    stay: sometimes(65, oneOf(false)),
     restart: sometimes(40, oneOf("on-failure", "none")),
     restartDelay: sometimes(50, oneOf(2, 12)),
     attempts: sometimes(60, oneOf(1, 2)),
@@ -368,7 +370,7 @@ const freezes = focused(
     program: oneOf("slow to start", "server"),
     healthCheck: sometimes(80, yes),
     mount: sometimes(30, oneOf("volume", "nfs")),
-    stay: sometimes(30, yes),
+    stay: stayLabel(15, 40),
     label: sometimes(30, oneOf("skein.failover.delay=0s")),
     ...rollout,
   },
@@ -396,6 +398,7 @@ const placement = focused(
     platform: sometimes(20, oneOf("amd64", "arm64")),
     port: sometimes(15, oneOf("host")),
     mount: sometimes(35, oneOf("volume", "volume per slot")),
+    stay: sometimes(65, oneOf(false)),
   },
   [3, scale],
   [3, step({ do: oneOf("change zone", "pause", "activate"), host })],
@@ -408,7 +411,7 @@ const placement = focused(
 const databases = focused(
   {
     mount: oneOf("volume", "volume per slot", "shared volume"),
-    stay: sometimes(80, yes),
+    stay: stayLabel(40, 15),
     replicas: sometimes(25, oneOf(2)),
     image: sometimes(30, oneOf(...imageKinds)),
     healthCheck: sometimes(50, yes),
@@ -437,7 +440,7 @@ const restore = step({
 const checks = focused(
   {
     mount: oneOf("volume", "shared volume"),
-    stay: sometimes(50, yes),
+    stay: stayLabel(35, 20),
     readsHostPath: sometimes(20, yes),
     nested: sometimes(25, yes),
     replicas: sometimes(20, oneOf(0, 2)),
@@ -456,7 +459,7 @@ const checks = focused(
 const pins = focused(
   {
     mount: oneOf("volume", "volume per slot", "shared volume", "directory"),
-    stay: sometimes(65, yes),
+    stay: stayLabel(40, 20),
     replicas: sometimes(35, oneOf(2, 3)),
     constraint: sometimes(50, constraint),
     image: sometimes(30, oneOf(...imageKinds)),
@@ -518,7 +521,8 @@ const starts = fc
     focused(
       {
         mount: oneOf("shared volume"),
-        stay: yes,
+        stay: sometimes(40, yes),
+        fromCompose: oneOf(false),
         startFirst: sometimes(50, yes),
         multipleWriters: sometimes(15, yes),
         attempts: sometimes(20, oneOf(2)),
@@ -549,7 +553,7 @@ const twins = fc
   .tuple(
     oneOf({}, {}, { replicas: 0 }, { mount: "volume" }),
     focused(
-      { mount: oneOf("shared volume"), stay: yes, onFailure: sometimes(30, oneOf("rollback")) },
+      { mount: oneOf("shared volume"), onFailure: sometimes(30, oneOf("rollback")) },
       [4, stopAndReturn],
       [2, step({ do: oneOf("scale"), service: eitherTwin, replicas: oneOf(0, 1, 2) })],
       [3, step({ do: oneOf("edit all and deploy", "deploy the first file") })],

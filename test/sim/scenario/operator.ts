@@ -19,6 +19,7 @@ import {
   JOB,
   jobSpecOf,
   mountsOf,
+  peersLabel,
   type ServiceName,
   STACK,
   serviceNames,
@@ -215,7 +216,7 @@ export class Operator {
         const path = `/skein/v1/nodes/${cluster.host(operation.host).nodeId}/drain/volumes`;
         const [first] = (await this.call("GET", path)).slots;
         if (!first) return;
-        const query = `slot=${first.slot}&unpinned=1&discardNested=${Boolean(operation.consents)}`;
+        const query = `slot=${first.slot}&discardNested=${Boolean(operation.consents)}`;
         this.#moveId = (await this.call("POST", `/skein/v1/services/${first.service}/move?${query}`)).id;
         return;
       }
@@ -296,7 +297,7 @@ export class Operator {
         return this.#deploy(this.#stack, operation.prune);
       case "volume rm": {
         const names = mountsOf(name, inFile).flatMap(({ Source }) => Source?.replace("{{.Task.Slot}}", "1") ?? []);
-        for (const host of this.#cluster.hosts) if (host.daemon) await this.#deleteVolumes(host, names);
+        for (const host of this.#cluster.hosts) if (host.daemon) this.#deleteVolumes(host, names);
         return;
       }
       case "change the volume":
@@ -322,8 +323,9 @@ export class Operator {
       case "unpin":
         return this.call("POST", `/skein/v1${path}/${operation.do}`);
       case "repin": {
-        const pins = this.#cluster.view.all("cluster")[0]?.volumePins;
-        const pin = pins?.find((one) => one.serviceName === fullName(name) && one.slot === 1n && one.nodeId !== "");
+        const pin = this.#cluster.pins.find(
+          (one) => one.serviceName === fullName(name) && one.slot === 1n && one.nodeId !== "",
+        );
         return pin && this.call("POST", `/skein/v1${path}/repin?slot=1&node=${pin.hostname}`);
       }
       case "restore an old copy": {
@@ -425,7 +427,7 @@ export class Operator {
       const { image, label } = await this.#resolve(name, definition, headers);
       const spec = specOf(name, definition, image, { ID, Name: SECRET });
       const current = await this.#find(`/services/${spec.Name}`);
-      Object.assign(spec.Labels, label);
+      Object.assign(spec.Labels, label, peersLabel(name, stack));
       Object.assign(spec.TaskTemplate, { ForceUpdate: current?.Spec.TaskTemplate.ForceUpdate });
       const url = current ? `/services/${current.ID}/update?version=${current.Version.Index}` : "/services/create";
       await this.tolerate(this.call("POST", url, spec, headers));
@@ -449,19 +451,19 @@ export class Operator {
     const imageIds = [...machine.images.records.values()].flatMap(({ image }) => (kept.has(image.id) ? [] : image.id));
     machine.images.removeAllBut(kept);
     const unspared = [...machine.volumes.keys()].filter((name) => !spared.volumes.includes(name));
-    const deleting = this.#deleteVolumes(host, unspared);
-    this.prunes.emit({ nodeId, volumes: unspared.filter((name) => !machine.volumes.has(name)), imageIds });
-    await deleting;
+    this.prunes.emit({ nodeId, volumes: this.#deleteVolumes(host, unspared), imageIds });
   }
 
   /** Leaves those that a container or a transfer uses. */
-  async #deleteVolumes({ machine }: SimHost, names: readonly string[]): Promise<void> {
+  #deleteVolumes(host: SimHost, names: readonly string[]): string[] {
+    const { machine } = host;
     const used = [...machine.containers.values()].flatMap(({ mounts }) => mounts.map(({ source }) => source));
-    for (const name of names) {
-      if (!machine.volumes.has(name) || used.includes(name) || machine.isSealed(name)) continue;
+    const unused = names.filter((name) => machine.volumes.has(name) && !used.includes(name) && !machine.isSealed(name));
+    for (const name of unused) {
       this.deletions.emit({ content: machine.volumes.get(name) });
-      machine.volumes.delete(name);
+      host.deleteVolume(name);
     }
+    return unused;
   }
 
   async #followStop(id: string): Promise<void> {

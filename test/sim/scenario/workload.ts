@@ -177,6 +177,16 @@ export const isComposed = ({ fromCompose, stay }: Definition): boolean => fromCo
 export const mountsOf = (name: ServiceName, { mount, secondMount, formerly = name }: Definition) =>
   [mount, secondMount].flatMap((kind) => (kind && mounts[kind](formerly)) ?? []) as { Source?: string }[];
 
+/** `skein deploy` names the other services of the file that mount one of the service's volumes. */
+export function peersLabel(name: ServiceName, file: ReadonlyMap<ServiceName, Definition>): Record<string, string> {
+  const volumesOf = (service: ServiceName) =>
+    mountsOf(service, file.get(service) ?? {}).flatMap(({ Source = "" }) => (/^\w/.test(Source) ? Source : []));
+  const peers = [...file.keys()].filter(
+    (other) => other !== name && volumesOf(other).some((volume) => volumesOf(name).includes(volume)),
+  );
+  return peers.length > 0 && isComposed(file.get(name) ?? {}) ? { "skein.volume.peers": peers.join() } : {};
+}
+
 const plainVolumes: Definition["mount"][] = ["volume", "volume per slot", "shared volume", "static files"];
 
 /** Whether the service is pinned without a label. */

@@ -14,7 +14,7 @@ import { SimWorld } from "../world.ts";
 
 export const VOLUME = "uploads";
 export const DATABASE = "app_a";
-export const database = { stay: true, fromCompose: false, mount: "shared volume" } as const;
+export const database = { mount: "shared volume" } as const;
 
 const SETTLE_MS = 15 * 60_000;
 
@@ -47,8 +47,7 @@ export class DatabaseWorld extends SimWorld {
 
   /** The node that the database's pin names. */
   get pinnedTo(): string {
-    const pins = this.cluster.view.all("cluster")[0]?.volumePins ?? [];
-    return pins.find(({ serviceName }) => serviceName === DATABASE)?.nodeId ?? "";
+    return this.swarm.pins.find(({ serviceName }) => serviceName === DATABASE)?.nodeId ?? "";
   }
 
   get records() {

@@ -1,0 +1,99 @@
+/** Services that share a volume are one group. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Scenario } from "../scenario/types.ts";
+import { runScript, type ScriptedWorld, script } from "./script.ts";
+
+const site = {
+  a: { mount: "shared volume", secondMount: "static files" },
+  b: { mount: "shared volume" },
+  c: { mount: "read-only static files", replicas: 2 },
+} as const;
+
+const joinedByReader = {
+  a: { mount: "shared volume" },
+  b: { mount: "static files" },
+  c: { mount: "read-only volume", secondMount: "read-only static files", replicas: 2 },
+} as const;
+
+function commonNode(world: ScriptedWorld): string {
+  const home = world.homeOf("a");
+  assert.deepEqual(world.nodesOf("a", "b", "c"), Array(4).fill(home));
+  return home;
+}
+
+/** The seeds create the services in both orders. */
+const inAnyOrder = (name: string, stack: Scenario["stack"], play: (world: ScriptedWorld) => Promise<void>) =>
+  test(name, async () => {
+    for (const seed of [1, 2]) await runScript(stack, play, { seed });
+  });
+
+for (const [name, stack] of Object.entries({ "a writer": site, "a reader": joinedByReader })) {
+  inAnyOrder(
+    `services that ${name} of two volumes connects start on one node, and move with one command`,
+    stack,
+    async (world) => {
+      const to = commonNode(world) === "w2" ? "w1" : "w2";
+      await world.play({ do: "move", service: "b", to, wait: 30 });
+      assert.equal(commonNode(world), to);
+    },
+  );
+}
+
+inAnyOrder(
+  "one member's constraint decides for the group",
+  { ...site, b: { ...site.b, constraint: "node.hostname!=m1" }, c: { ...site.c, constraint: "node.role==manager" } },
+  async (world) => {
+    assert.equal(commonNode(world), "m2");
+  },
+);
+
+script("one command releases a group from a lost node", site, async (world) => {
+  const home = commonNode(world);
+  await world.play({ fault: "power loss", host: home, seconds: 120, wait: 45 });
+  assert.deepEqual(world.nodesOf("a", "b", "c"), []);
+  await world.play({ do: "release", service: "b", wait: 30 });
+  assert.notEqual(commonNode(world), home);
+});
+
+script(
+  "a service that joins two groups on different nodes waits, and names the move",
+  { a: joinedByReader.a, b: joinedByReader.b, c: { replicas: 0 } },
+  async (world) => {
+    assert.notEqual(world.homeOf("a"), world.homeOf("b"));
+    await world.play({ do: "edit and deploy", service: "c", change: joinedByReader.c });
+    assert.match(world.shown("c"), /skein service move app_[ab]\.1 /);
+    await world.play({ do: "follow the advice", wait: 40 });
+    commonNode(world);
+  },
+);
+
+const member = { mount: "shared volume", twin: true } as const;
+
+inAnyOrder(
+  "the members of a cluster get their own volumes of one name",
+  {
+    a: { mount: "shared volume", constraint: "node.hostname==w1" },
+    b: { ...member, constraint: "node.role==manager" },
+  },
+  async (world) => {
+    const homes = world.nodesOf("a", "b");
+    assert.match(homes.join(), /^w1,m\d$/);
+    assert.match(`${world.shown("a")} ${world.shown("b")} ${world.warnings}`, /volume uploads/);
+    await world.play({ do: "stack rm" }, { do: "deploy" });
+    assert.deepEqual(world.nodesOf("a", "b"), homes);
+  },
+);
+
+script("replicas that are in no group spread", { a: { mount: "volume", replicas: 3 } }, async (world) => {
+  assert.equal(new Set(world.nodesOf("a")).size, 3);
+});
+
+script(
+  "replicas with separate volumes spread in a group too",
+  { a: { mount: "shared volume", replicas: 3, replicaVolumes: "separate" }, b: { mount: "read-only volume" } },
+  async (world) => {
+    assert.equal(new Set(world.nodesOf("a")).size, 3);
+    assert.ok(world.nodesOf("a").includes(world.homeOf("b")));
+  },
+);
