@@ -22,6 +22,15 @@ const restoredWithLostNodes = (wait: number): Scenario => ({
 });
 
 export const regressions: Record<string, Scenario> = {
+  "the old stack file brings no second writer back just after a rename": {
+    seed: 1,
+    stack: { a: { mount: "volume" } },
+    steps: [
+      { do: "back up", wait: 125 },
+      { do: "rename", service: "a", to: "b", prune: true, changesVariable: true },
+      { do: "deploy the first file" },
+    ],
+  },
   "the proof of a rebuilt image waits for the node's report after an election": {
     seed: 48,
     stack: {

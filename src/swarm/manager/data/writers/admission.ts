@@ -132,7 +132,9 @@ export function admission(service: Service, claim: WriteClaim, view: Reader, req
   );
   if (only && !isDeclared && !writesAlready) return { waitsFor: only.service };
   const joined = companion?.entry ?? writing.find(({ entry }) => entry)?.entry;
-  const { cohort, sinceMs } = joined ?? { cohort: service.id, sinceMs: requestedAt ?? 0 };
+  // A successor does not make the list new, or the old stack file would count as its own.
+  const earlier = record.writers.find(({ program }) => program === claim.program);
+  const { cohort, sinceMs } = joined ?? { cohort: service.id, sinceMs: earlier?.sinceMs ?? requestedAt ?? 0 };
   return listing(record, service, { program: claim.program, cohort, sinceMs }, view);
 }
 
