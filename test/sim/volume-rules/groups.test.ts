@@ -97,3 +97,13 @@ script(
     assert.ok(world.nodesOf("a").includes(world.homeOf("b")));
   },
 );
+
+script(
+  "a reader on another node joins the data once its writer is pinned",
+  { a: { mount: "shared volume", stay: false }, b: { mount: "read-only volume" } },
+  async (world) => {
+    assert.notEqual(world.homeOf("a"), world.homeOf("b"));
+    await world.play({ do: "pin", service: "a" }, { do: "update --force", service: "b" });
+    assert.equal(world.homeOf("b"), world.homeOf("a"));
+  },
+);

@@ -10,7 +10,7 @@ import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../../tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { lastServed } from "../placement/predecessor.ts";
-import { stays, staysByRequest } from "./pinned.ts";
+import { stays, staysByDefault, staysByRequest } from "./pinned.ts";
 import { boundBy, placeOfPin, renamedPins, storedPins, withPins } from "./pins.ts";
 import { hasPinRecords } from "./records.ts";
 
@@ -71,6 +71,14 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
   if (!stays(after)) return pins;
   if (!gainsPin(before, after, view)) return withRenamedDirectories(pins, before, after, view);
   const pinned = withSlotsPinned(pins, after, view);
+  if (staysByDefault(after) && after.readsPinnedVolume) {
+    // A reader on another node has never seen the data, and joins it with its next task.
+    const isElsewhere = ({ source, nodeId }: VolumePin) => {
+      const others = pins.filter((pin) => pin.source === source);
+      return others.length > 0 && others.every((pin) => pin.nodeId !== nodeId);
+    };
+    return pinned.filter((pin) => !isElsewhere(pin));
+  }
   if (!stays(before) || !hasPinRecords(view)) return pinned;
   // The default pins have followed moves and releases, so a slot only gains the other storage on their node.
   const places = new Set(pins.map(placeOfPin));
