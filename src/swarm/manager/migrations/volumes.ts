@@ -22,7 +22,7 @@ import { withSlotsPinned } from "../data/pins/in-place.ts";
 import { modelTask, plainVolumes, stays, staysByDefault } from "../data/pins/pinned.ts";
 import { pinsOfName, placeOfPin } from "../data/pins/pins.ts";
 import { allPins, pinRecordOf } from "../data/pins/records.ts";
-import { pinnedClaimsOf, replicasOf, slotModels } from "../data/writers/programs.ts";
+import { pinnedClaimsOf, slotModels } from "../data/writers/programs.ts";
 import { isOnNode, isScaledToZero } from "../tasks.ts";
 import type { MigrationWrite } from "./types.ts";
 
@@ -96,8 +96,8 @@ function migratedWriters(services: readonly Service[], pins: ReadonlyMap<string,
         used.some((pin) => pin.serviceName === writer.serviceName && own.some(({ nodeId }) => nodeId === pin.nodeId));
       const companion = same.find(sharesNode);
       if (companion && isScaledToZero(service)) continue;
-      const slots = new Set([...own, ...tasks].map(({ slot }) => slot));
-      const isSingle = replicasOf(service) <= 1 && slots.size <= 1;
+      const placed = tasks.filter((task) => task.nodeId !== "" || task.predecessor);
+      const isSingle = new Set([...own, ...placed].map(({ slot }) => slot)).size <= 1;
       const cohort = companion?.cohort ?? service.id;
       bySource.set(source, [...writers, create(VolumeWriterSchema, { serviceName, program, cohort, isSingle })]);
     }
