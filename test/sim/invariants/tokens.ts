@@ -109,7 +109,8 @@ export class Tokens {
       const service = view.byName("service", token.service);
       if (service) return !pinOf(this.#swarm, service);
       const holders = cluster.hosts.filter(({ machine }) => machine.volumes.get(token.volume) === token.content);
-      const hasLostNode = holders.some(({ nodeIds }) => nodeIds.some((id) => !view.get("node", id)));
+      const nodeIds = [token.task.nodeId, ...holders.flatMap((host) => host.nodeIds)];
+      const hasLostNode = nodeIds.some((id) => !view.get("node", id));
       return hasLostNode || (operator.pinCommands.get(token.service) ?? "pin") !== "pin";
     });
   }
