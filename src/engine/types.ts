@@ -4,15 +4,18 @@
  * is a name, a full id or an unambiguous id prefix; an unknown one throws Docker's "No such …".
  */
 import type { Readable, Writable } from "node:stream";
-import type { Task, PinnedDirectory, PossibleTwin, StartCheck } from "#proto/docker/swarmkit/objects_pb.js";
+import type { PinnedDirectory, PossibleTwin, StartCheck, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Emitter } from "../base/async.ts";
 import type { Platform } from "../base/platform.ts";
 import type { EndpointRequest, NetworkController, NetworkSpec, TaskGeneration } from "../network/types.ts";
 import type { Image, ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
-import type { SwarmNode } from "../swarm/types.ts";
+import type { NestedVolume } from "../swarm/calls/check-calls.ts";
+import type { FoundVolume } from "../swarm/calls/search-calls.ts";
+import type { SendDeletedVolumes, SwarmNode } from "../swarm/types.ts";
 import type { NodeTransfers } from "../swarm/volumes/transfers.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
+import type { EventQuery, StoredEvent } from "./event-types.ts";
 import type {
   ContainerConfig,
   ExecConfig,
@@ -21,9 +24,6 @@ import type {
   NetworkingConfig,
   VolumeCreate,
 } from "./request-schemas.ts";
-import type { EventQuery, StoredEvent } from "./event-types.ts";
-import type { NestedVolume } from "../swarm/calls/check-calls.ts";
-import type { FoundVolume } from "../swarm/calls/search-calls.ts";
 
 /** Filter name to its values, in order. */
 export type Filters = ReadonlyMap<string, readonly string[]>;
@@ -70,6 +70,8 @@ export interface Engine extends AsyncDisposable {
   /** Sets the volumes and images that pruning spares. */
   readonly pruneExemptions: { set(next: { volumes: string[]; images: string[] }): void };
   readonly pinnedDirectories: PinnedDirectories;
+  /** Tells the managers of the pinned volumes that users delete, while it has a sender. */
+  readonly deletionReports: { connect(send: SendDeletedVolumes | undefined): void };
   /** Describes those of the named volumes that this host has. */
   findVolumes(names: readonly string[]): Promise<FoundVolume[]>;
   /** The stored events of the last seven days. */
@@ -144,6 +146,8 @@ export interface TaskExtras {
   /** Connected in this order instead of HostConfig's networks. May be empty. */
   readonly attachments: TaskAttachment[];
   readonly policy?: TaskPolicy;
+  /** Where pinned volumes are mounted. An image's VOLUME below one gets no anonymous volume. */
+  readonly pinnedTargets?: readonly string[];
   /** Secrets and configs: written under a tmpfs, bound read-only at `target`. */
   readonly files: { target: string; data: Uint8Array; uid: number; gid: number; mode: number }[];
 }
@@ -345,8 +349,10 @@ export interface ContainerStatus {
 
 export interface ContainerMount {
   readonly target: string;
-  /** "special" is a bind mount of a socket, a pipe or a character device. */
-  readonly kind: "volume" | "bind" | "special";
+  /** "special" binds a socket, a pipe or a character device. "held" is an image's VOLUME in a named one. */
+  readonly kind: "volume" | "bind" | "special" | "held";
+  /** The volume has options or another driver. */
+  readonly hasOptions?: boolean;
 }
 
 export interface Images {

@@ -1,9 +1,11 @@
 /** The rules of `docs/internals/slot-data.md`, for services without any label. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { create } from "@bufbuild/protobuf";
-import { type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Service, ServiceSchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { volumePerSlot } from "../../../src/cli/deploy/translate/replica-volumes.ts";
 import { recordVolumesWithOptions } from "../../../src/swarm/manager/data/pins/changes.ts";
 import { endDeletedVolume } from "../../../src/swarm/manager/data/pins/deleted-volumes.ts";
 import { pinnedBy } from "../../../src/swarm/manager/data/pins/pinned.ts";
@@ -266,10 +268,11 @@ test("the records of a volume end when it is deleted without a service, or with 
   const world = await swarm(t);
   const db = await world.deploy();
   const { nodeId } = world.task(db);
-  await world.store.update((tx) => endDeletedVolume(tx, nodeId, "data", true, 0));
+  const deleted = create(DeletedVolumeSchema, { name: "data", checkId: world.task(db).id, generation: 1 });
+  await world.store.update((tx) => endDeletedVolume(tx, nodeId, { ...deleted, wasInUse: true }, 0));
   assert.equal(world.control.pins().length, 1);
   await remove(world, db);
-  await world.store.update((tx) => endDeletedVolume(tx, nodeId, "data", false, 0));
+  await world.store.update((tx) => endDeletedVolume(tx, nodeId, deleted, 0));
   assert.deepEqual(world.store.view.all("pin"), []);
   const fresh = await world.deploy({ replicas: 2 });
   assert.deepEqual([runningOn(world, fresh).length, world.task(fresh).requiredVolumes], [2, []]);
@@ -297,4 +300,39 @@ test("a deploy writes as much with 5,000 pins as with 50", async (t) => {
     return bytes;
   };
   assert.ok((await written(5_000)) < 1.1 * (await written(50)));
+});
+
+test("a client can ask beforehand whether further replicas would wait, also for a removed service", async (t) => {
+  const world = await swarm(t);
+  const wouldWait = ({ id, spec }: Service) => {
+    const scaled = { ...spec, mode: { case: "replicated", value: { replicas: 2n } } } as ServiceSpec;
+    return world.control.scalingWait({ ...(world.control.service(id) ?? create(ServiceSchema)), spec: scaled });
+  };
+  const adopted = volume(volumePerSlot("derived", [[1, "0abc".repeat(16)]]));
+  assert.equal(wouldWait(await world.deploy({ name: "cache", mounts: [adopted] })), undefined);
+  const bySlot = await world.deploy({
+    name: "member",
+    mounts: [volume("own-{{.Task.Slot}}"), { ...adopted, target: "/more" }],
+  });
+  assert.equal(wouldWait(bySlot), undefined);
+
+  const db = await world.deploy();
+  assert.match(wouldWait(db) ?? "", /volumes=separate.*writers=multiple/);
+  await remove(world, db);
+  assert.match(wouldWait(db) ?? "", /only one replica on volume data/);
+  const again = await world.deploy();
+  await world.control.pinService(again.id, true);
+  await remove(world, again);
+  assert.equal(wouldWait(again), undefined);
+});
+
+test("a task is told which of its volumes have a pin, also after unpin", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy();
+  assert.deepEqual(world.task(db).pinnedVolumes, ["data"]);
+  await world.control.unpinService(db.id);
+  await world.update(db, force);
+  assert.deepEqual([world.task(db).startCheck, world.task(db).pinnedVolumes], [undefined, ["data"]]);
+  const cache = await world.deploy({ name: "cache", labels: UNPINNED, mounts: [volume("cache")] });
+  assert.deepEqual(world.task(cache).pinnedVolumes, []);
 });
