@@ -29,6 +29,8 @@ const FIREWALLD = "inet firewalld";
 const REUSE_FACTOR = 30;
 /** The length from which a listing with elements counts as large. */
 const LARGE_LISTING = 100_000;
+/** A new ban in a large set waits at most this long for the next listing, however slow a busy host makes that. */
+const MAX_ELEMENTS_AGE_MS = 30_000;
 /**
  * The delay before listing a table again that crashed nft. It will crash again, and each crash is logged and may dump
  * core.
@@ -91,8 +93,9 @@ export function ipv6Uplinks(rtnl: Rtnl): string[] {
   return withPublic.length > 0 ? withPublic : devicesWith(/^f[cd]..:/);
 }
 
-const isLarge = (listing: string): boolean => listing.length > LARGE_LISTING;
-const hasAddressSet = (listing: string): boolean => /^\t\ttype(of)? .*addr/m.test(listing);
+/** These return for how long a listing may be reused at most. */
+const reuseWithElements = (listing: string): number => (listing.length > LARGE_LISTING ? MAX_ELEMENTS_AGE_MS : 0);
+const reuseOfTerse = (listing: string): number => (/^\t\ttype(of)? .*addr/m.test(listing) ? Infinity : 0);
 
 export class HostRulesReader {
   readonly #nft: Nft;
@@ -198,7 +201,7 @@ export class HostRulesReader {
   async #ipsets(names: readonly string[]): Promise<Map<string, string>> {
     const ipsets = new Map<string, string>();
     for (const name of new Set(names)) {
-      const saved = await this.#list(`ipset ${name}`, () => saveIpset(name), isLarge).catch(() => {
+      const saved = await this.#list(`ipset ${name}`, () => saveIpset(name), reuseWithElements).catch(() => {
         this.isStale = true;
       });
       if (saved) ipsets.set(name, saved.replace(/ (timeout|packets|bytes) \d+/g, ""));
@@ -207,10 +210,10 @@ export class HostRulesReader {
   }
 
   #listTable(table: string, isInput: boolean): Promise<string | undefined> {
-    if (!isInput) return this.#list(table, () => listForeignTable(table), hasAddressSet);
+    if (!isInput) return this.#list(table, () => listForeignTable(table), reuseOfTerse);
     // firewalld needs only the library, so its host may lack the program.
     const list = async () => (await listForeignTable(table, true)) ?? (await this.#nft.textAsync(`table ${table}`));
-    return this.#list(table, list, isLarge);
+    return this.#list(table, list, reuseWithElements);
   }
 
   #outlineOf(name: string): string {
@@ -222,7 +225,7 @@ export class HostRulesReader {
   async #list(
     name: string,
     list: () => Promise<string | undefined>,
-    isCostly: (listing: string) => boolean,
+    maxReuseMs: (listing: string) => number,
   ): Promise<string | undefined> {
     const known = this.#listings.get(name);
     this.isStale ||= known !== undefined;
@@ -235,8 +238,8 @@ export class HostRulesReader {
         this.#listings.set(name, { text, outline, until: began + CRASH_RETRY_MS });
       throw error;
     });
-    const until = began + REUSE_FACTOR * (this.#clock.steady() - began);
-    if (isCostly(listing ?? "")) this.#listings.set(name, { text, outline, until });
+    const reuseMs = Math.min(REUSE_FACTOR * (this.#clock.steady() - began), maxReuseMs(listing ?? ""));
+    if (reuseMs > 0) this.#listings.set(name, { text, outline, until: began + reuseMs });
     return listing;
   }
 }
