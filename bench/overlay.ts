@@ -22,6 +22,7 @@ import { TestLab } from "../test/support/lab.ts";
 import { type FlowEnds, overlayByHand } from "./support/bare-vxlan.ts";
 import { engineMb, loneEngineMb } from "./support/usage.ts";
 import { inTurns, median, row, timed } from "./support/rows.ts";
+import { machineCpuMs } from "./support/cpu-steal.ts";
 
 const selection = process.argv.slice(2);
 const isSelected = (word: string) => selection.length === 0 || selection.includes(word);
@@ -221,21 +222,38 @@ async function encrypted(): Promise<void> {
   for (const pair of [ours, theirs]) await make(pair, "encrypted", "encrypted");
   await make(ours, "wireguard", "encrypted=wireguard");
   await delay(5_000);
-  const [mine, docker, wireguard, plain, dockerPlain] = await inTurns(
+  const seconds = 4;
+  const rates = new Map<string, number[]>();
+  /** Returns the machine's CPU seconds per gigabyte, which cover both hosts and iperf3, and records the rate in Mb/s. */
+  const measure = (pair: Pair, over: keyof typeof ends) => async () => {
+    const { near, far, on } = ends[over];
+    const target = await addressOf(pair.b, far ?? "", on);
+    const flowEnds = { near: await command(pair.a, near, []), far: await command(pair.b, far, []), target };
+    const before = machineCpuMs();
+    const gigabits = await measureFlow(flowEnds, 1, seconds);
+    rates.set(pair.a + over, [...(rates.get(pair.a + over) ?? []), gigabits * 1000]);
+    return (machineCpuMs() - before) / 1000 / ((gigabits * seconds) / 8);
+  };
+  const cases = [
+    ["WireGuard, against Docker's ESP", "wireguard", "encrypted"],
+    ["ESP", "encrypted", "encrypted"],
+    ["plaintext", "overlay", "overlay"],
+  ] as const;
+  const [wireguard, esp, dockerEsp, plain, dockerPlain] = await inTurns(
     5,
-    () => flow(ours, "encrypted", 1),
-    () => flow(theirs, "encrypted", 1),
-    () => flow(ours, "wireguard", 1),
-    () => flow(ours, "overlay", 1),
-    () => flow(theirs, "overlay", 1),
+    measure(ours, "wireguard"),
+    measure(ours, "encrypted"),
+    measure(theirs, "encrypted"),
+    measure(ours, "overlay"),
+    measure(theirs, "overlay"),
   );
-  const mega = (values: number[]) => values.map((value) => value * 1000);
-  const share = (values: number[], of: number[]) => [(100 * median(values)) / median(of)];
-  row("TCP between hosts, ESP", "Mb/s", mega(mine), mega(docker), "≥ 1");
-  row("TCP between hosts, WireGuard", "Mb/s", mega(wireguard), mega(docker));
-  row("the same in clear", "Mb/s", mega(plain), mega(dockerPlain));
-  row("ESP's share of it", "%", share(mine, plain), share(docker, dockerPlain));
-  row("WireGuard's share of it", "%", share(wireguard, plain));
+  for (const [title, mine, docker] of cases) {
+    const goal = mine === "overlay" ? undefined : "≥ 1";
+    row(`TCP, ${title}`, "Mb/s", rates.get(ours.a + mine) ?? [], rates.get(theirs.a + docker), goal);
+  }
+  row("CPU time per GB, WireGuard, against Docker's ESP", "s", wireguard, dockerEsp);
+  row("CPU time per GB, ESP", "s", esp, dockerEsp);
+  row("CPU time per GB, plaintext", "s", plain, dockerPlain);
 }
 
 /** Sends each ping as soon as the previous reply arrives. With pauses, CPU wakeup latency would dominate. */

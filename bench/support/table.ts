@@ -83,10 +83,11 @@ export const originsOf = (page: string, table: string): string[] =>
 
 export const captionOf = (origins: readonly string[]): string => `Measured ${[...new Set(origins)].join("; ")}.`;
 
-/** Replaces the rows that the table lists. While it has older rows, its caption keeps their origin. */
+/** Replaces the rows that the table lists; an empty table gets them all. While it has older rows, its caption keeps their origin. */
 export function withFigures(page: string, table: string, figures: readonly Figure[], origin: string): string {
   const old = rowsOf(page, table);
-  const rows = old.map((row) => {
+  const listed = old.length > 0 ? old : figures.map(({ name }) => ({ name, ours: "", theirs: "", ratio: "" }));
+  const rows = listed.map((row) => {
     const figure = figures.find(({ name }) => name === row.name);
     if (!figure) return row;
     const { name, unit, ours, theirs } = figure;

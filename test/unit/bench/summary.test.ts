@@ -36,3 +36,9 @@ test("an unknown benchmark is refused with the list of names, and the page descr
   const names = /unknown name typo; choose from (.*)/.exec(stderr)?.[1]?.split(", ");
   assert.deepEqual(new Set(names), new Set(page.match(/(?<=npm run bench -- )[a-z-]+/g)));
 });
+
+test("an empty table gets every figure", () => {
+  const empty = "<!-- bench new -->\nNot measured yet.\n<!-- end of bench new -->";
+  const filled = withFigures(empty, "new", [{ name: "TCP", unit: "Mb/s", ours: [300], theirs: [100] }], "now");
+  assert.match(filled, /-->\n\|.*\| TCP \| 300 Mb\/s \| 100 Mb\/s \| 3\.00 \|\n\nMeasured now\./s);
+});
