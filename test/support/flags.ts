@@ -4,7 +4,17 @@ import { parseArgs } from "node:util";
 /** Carries the flags from the runner to every process of the run. */
 export const FLAGS_VARIABLE = "SKEIN_TEST_FLAGS";
 
-const inputs = ["runtime", "debian", "package", "buildx", "promises", "stacks", "scenario", "case"] as const;
+const inputs = [
+  "runtime",
+  "encryption",
+  "debian",
+  "package",
+  "buildx",
+  "promises",
+  "stacks",
+  "scenario",
+  "case",
+] as const;
 
 export interface TestFlags {
   long?: boolean;

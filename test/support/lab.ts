@@ -11,6 +11,7 @@ import { type ProcessOutput, runCommand } from "../../src/lab/process.ts";
 import { type HostSpec, labHostNames, labSpec } from "../../src/lab/spec.ts";
 import { seed } from "./preloaded-data.ts";
 import { eventually } from "./wait.ts";
+import { flags } from "./flags.ts";
 import "./programs.ts";
 
 export class TestLab implements AsyncDisposable {
@@ -35,7 +36,9 @@ export class TestLab implements AsyncDisposable {
     } = {},
   ): Promise<TestLab> {
     await down(name);
-    const { settings, images = ["basic"], ...wanted } = options;
+    const { settings: given, images = ["basic"], ...wanted } = options;
+    const { encryption } = flags.with;
+    const settings = encryption && !options.dockerd ? { "swarm-default-encryption": encryption, ...given } : given;
     const { hosts } = labSpec({ name, subnet, hosts: options.names ?? labHostNames(options.hosts ?? 3, 1) });
     if (settings) {
       for (const { stateDir } of hosts) {

@@ -10,7 +10,7 @@
 import { globSync } from "node:fs";
 import { basename, join } from "node:path";
 import { imageCache } from "../../src/lab/demo.ts";
-import { archiveOf } from "../../src/lab/image/library.ts";
+import { archiveOf, collections } from "../../src/lab/image/library.ts";
 import { hasTag } from "../runner/sources.ts";
 import { applyFlags, FLAGS_VARIABLE } from "../support/flags.ts";
 import { newerDocker } from "../support/newer-docker.ts";
@@ -21,6 +21,7 @@ import { unpackedUfw } from "../support/ufw.ts";
 import { debianKernel } from "./kernel.ts";
 import { runInMachine } from "./machine.ts";
 import { userModeKernel } from "./user-mode.ts";
+import { dumpImagesArchive } from "../support/dump-images.ts";
 
 const root = join(import.meta.dirname, "../..");
 
@@ -78,11 +79,14 @@ if (dashes < 0 && files.some((file) => basename(file) === "systemd.ts")) {
 if (dashes < 0 && files.some((file) => file.includes("newer"))) newerDocker();
 if (dashes < 0 && files.some((file) => file.includes("firewall"))) unpackedUfw();
 if (dashes < 0 && files.some((file) => basename(file) === "migration.ts")) await postgresArchive();
-if (dashes < 0 && files.some((file) => basename(file) === "https.ts")) {
+if (dashes < 0 && files.some((file) => /\/(https|default-encryption-site)\.ts$/.test(file))) {
   // The module downloads its programs when it is loaded.
   const { httpsArchive } = await import("../support/https/images.ts");
   await httpsArchive("proxy");
 }
+if (dashes < 0 && files.some((file) => file.endsWith("-site.ts"))) await dumpImagesArchive();
+if (dashes < 0 && files.some((file) => file.endsWith("-tutorials.ts")))
+  for (const collection of collections) await archiveOf(imageCache, collection);
 for (const name of ["SKEIN_LAB_DOCKERD", FLAGS_VARIABLE]) {
   if (process.env[name]) made += `export ${name}='${process.env[name]}'\n`;
 }

@@ -28,7 +28,7 @@ export const keepFields = (fields: string): Record<string, true> =>
 
 const namingLabel = /^com\.docker\.(?:stack\.namespace|swarm\.(?:node|service|task)\.(?:id|name))$/;
 const isPlainOption = (key: string, value: string) =>
-  /^(?:com\.docker\.network\.|encrypted$)/.test(key) && /^(?:[\d.,]*|true|false|wireguard)$/.test(value);
+  /^(?:com\.docker\.network\.|(?:skein\.)?encrypted$)/.test(key) && /^(?:[\d.,]*|true|false|wireguard)$/.test(value);
 const isSkeinLabel = (key: string, value: string) =>
   findLabel(key)?.scopes.some((scope) => labelProblem(scope, { [key]: value }) === undefined);
 

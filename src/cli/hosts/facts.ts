@@ -18,7 +18,7 @@ echo "system $(uname -s)"
 echo "cpu $(uname -m) $(getconf LONG_BIT)"
 getconf GNU_LIBC_VERSION
 [ -d /run/systemd/system ] || echo "lacks systemd"
-for program in bash ip ss sha256sum timeout usermod systemd-socket-activate; do has $program || echo "lacks $program"; done
+for program in bash ip ss sha256sum timeout unshare usermod systemd-socket-activate; do has $program || echo "lacks $program"; done
 if has apt-get; then echo "format deb"; elif has rpm; then echo "format rpm"; fi
 if dpkg-query -S /usr/lib/skein/files >/dev/null; then
   echo "installed deb"
