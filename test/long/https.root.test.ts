@@ -1,5 +1,6 @@
 /** HTTPS on three managers, with Pebble, lego, HAProxy and Chromium. The tests build on each other. */
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
@@ -19,6 +20,7 @@ import { type Pebble, serveNames, startPebble } from "../support/https/authority
 import { skeinOk, trySkein, Visitor } from "../support/https/client.ts";
 import { httpsArchive, SITE_IMAGE } from "../support/https/images.ts";
 import { selfSigned } from "../support/https/own-certificate.ts";
+import { hashes, PASSWORD } from "../support/https/passwords.ts";
 import { duringPosts } from "../support/https/posts.ts";
 import { ManagerLab, managerNames as nodes } from "../support/manager-lab.ts";
 import { consistently, despiteErrors, eventually } from "../support/wait.ts";
@@ -165,6 +167,120 @@ test("one label gives three nodes one certificate from one order, and Chromium l
     assert.match((await response?.securityDetails())?.issuer ?? "", /Pebble/);
     await page.getByText("hello").waitFor();
   }
+});
+
+test("Chromium loads a site with a path, a redirect, a password and a wildcard through each node", async () => {
+  const dir = join(scratch, "staging");
+  mkdirSync(dir);
+  writeFileSync(join(dir, "users"), `ann:${hashes.bcrypt}\n`);
+  writeFileSync(join(dir, "tls.pem"), (await selfSigned(["*.staging.test"])).pem);
+  const site = (name: string, labels: object) => ({
+    image: SITE_IMAGE,
+    environment: { NAME: name },
+    deploy: { labels },
+  });
+  const services = {
+    web: site("web", {
+      "skein.https.3000.domains": "staging.test",
+      "skein.https.redirects": "www.staging.test",
+      "skein.https.password": "users",
+    }),
+    api: site("api", { "skein.https.3001.domains": "staging.test/api" }),
+    tenants: site("tenants", { "skein.https.3000.domains": "*.staging.test", "skein.https.certificate": "tls" }),
+  };
+  const secrets = { users: { file: "users" }, tls: { file: "tls.pem" } };
+  writeFileSync(join(dir, "compose.yaml"), JSON.stringify({ services, secrets }));
+  for (const domain of ["staging.test", "www.staging.test"]) pointTo(domain, "m2");
+  const output = await skein("deploy", "--yes", "--file", join(dir, "compose.yaml"));
+  assert.match(output, /staging_api: https:\/\/staging\.test\/api \(.*needs a password from secret users/);
+  for (const node of nodes) {
+    await eventually(
+      `${node} has the certificates`,
+      despiteErrors(async () => {
+        const responses = await Promise.all(
+          ["staging.test", "www.staging.test"].map((domain) => visitor.fetch(node, domain, { path: "/api" })),
+        );
+        return responses.map(({ status }) => status).join() === "401,308";
+      }),
+    );
+    await using browser = await Browser.launch({ resolvesTo: lab.host(node).address });
+    await browser.context.setHTTPCredentials({ username: "ann", password: PASSWORD });
+    const page = await browser.context.newPage();
+    const nameAt = async (url: string) => (await (await page.goto(url))?.json())?.name;
+    assert.equal(await nameAt("https://www.staging.test/api/items?page=2"), "api");
+    assert.equal(page.url(), "https://staging.test/api/items?page=2");
+    assert.equal(await nameAt("https://staging.test/apiary"), "web");
+    assert.equal(await nameAt("http://acme.staging.test/"), "tenants");
+    await page.goto("https://staging.test/page");
+    await page.getByText("hello").waitFor();
+  }
+  await docker("stack", "rm", "staging");
+});
+
+test("a service gets the address of an IPv6 client, which no container can forge", async () => {
+  const client = "fd00:48:1::1";
+  const ip = (...args: string[]) => execFileSync("ip", args, { encoding: "utf8" });
+  const bridge = /dev (\S+)/.exec(ip("-o", "route", "get", lab.host("m1").address))?.[1] ?? "";
+  writeFileSync(`/proc/sys/net/ipv6/conf/${bridge}/disable_ipv6`, "0");
+  ip("address", "add", `${client}/64`, "dev", bridge, "nodad");
+  const seenThrough = async (node: string) => {
+    const { body } = await visitor.fetch(node, SHOP, { host: `${client}${node.slice(1)}` });
+    return JSON.parse(body).headers["x-forwarded-for"] === client;
+  };
+  for (const node of nodes) {
+    await lab.in(node, "ip", "address", "add", `${client}${node.slice(1)}/64`, "dev", "eth0", "nodad");
+    await eventually(
+      `${node} passes the address on`,
+      despiteErrors(() => seenThrough(node)),
+    );
+  }
+  await lab.stopDaemon("m3");
+  await lab.startDaemon("m3");
+  await lab.healthy();
+  await eventually(
+    "m3 still does after a restart",
+    despiteErrors(() => seenThrough("m3")),
+  );
+  // m3 then has no proxy of its own.
+  await skein("https", "enable", "--yes", "--constraint", "node.hostname!=m3");
+  await eventually(
+    "m3 relays to another node",
+    despiteErrors(() => seenThrough("m3")),
+  );
+
+  const flags = ["--mode", "global", "--publish", "5400:3000"];
+  await docker(...create("forger", ...flags, SITE_IMAGE));
+  const first = (node: string, service: string) =>
+    eventually(
+      `${service} runs on ${node}`,
+      async () =>
+        (await lab.ok(node, "ps", "-q", "--filter", `label=com.docker.swarm.service.name=${service}`)) || undefined,
+    );
+  const format = "{{.NetworkSettings.Networks.ingress.IPAddress}}";
+  const proxy = await lab.ok("m1", "inspect", "--format", format, await first("m1", "skein-https"));
+  for (const node of ["m1", "m3"]) {
+    const forger = await first(node, "forger");
+    const pid = await lab.ok(node, "inspect", "--format", "{{.State.Pid}}", forger);
+    const [{ Containers }] = JSON.parse(await lab.ok(node, "network", "inspect", "ingress"));
+    const { MacAddress, IPv4Address } = Containers["ingress-sbox"];
+    const connect = `timeout 3 bash -c '</dev/tcp/${proxy}/8081'`;
+    const entry = await lab.in(
+      node,
+      "nsenter",
+      `--net=${lab.host(node).runDir}/netns/ingress_sbox`,
+      "sh",
+      "-c",
+      connect,
+    );
+    // The frames of a macvlan pass no firewall in the container, like those of a raw socket.
+    const asEntry = `nsenter --net=/proc/${pid}/ns/net ip link add f0 link eth0 address ${MacAddress} netns $$ type macvlan
+      ip address add ${IPv4Address} dev f0; ip link set f0 up; ${connect}`;
+    const forged = await lab.in(node, "unshare", "--net", "sh", "-ec", asEntry);
+    assert.deepEqual([entry.code, forged.code], [0, 124], `only the forged connection times out: ${forged.stderr}`);
+  }
+  await docker("service", "rm", "forger");
+  await skein("https", "enable", "--yes", "--constraint", "");
+  for (const node of nodes) await lab.in(node, "ip", "address", "del", `${client}${node.slice(1)}/64`, "dev", "eth0");
 });
 
 test("the console shows the domains", async () => {

@@ -3,8 +3,12 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { ServerResponse } from "node:http";
 import { connect } from "node:http2";
+import { createConnection } from "node:net";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
+import { connect as tlsConnect } from "node:tls";
+import { proxyHeader } from "../../src/network/userland-proxy/proxy-protocol.ts";
+import { proxyPorts, relayPorts } from "../../src/swarm/https/haproxy.ts";
 import { localProxy } from "../support/https/local-proxy.ts";
 import { consistently, eventually, hold } from "../support/wait.ts";
 
@@ -162,4 +166,23 @@ test("a load balancer has a path to check, and only a trusted one sets the schem
   assert.equal(await client("127.85.0.1", "https", "192.0.2.7, 10.200.0.1"), "192.0.2.7");
   const onIngress = proxy.world.control.networks().find(({ spec }) => spec?.ingress)?.ipam?.configs[0]?.gateway;
   assert.equal(await client("127.85.0.1", "https", `192.0.2.7, ${onIngress}`), onIngress);
+});
+
+test("a PROXY header is believed only on a relay port, and from ingress", async (t) => {
+  const proxy = await localProxy(t);
+  await proxy.site("shop", A);
+  proxy.edits.push([/(?<=reject if relayed !\{ src )\S+/g, "127.85.0.0/24"]);
+  await proxy.start();
+  const send = (port: number, localAddress: string) => {
+    const socket = createConnection({ host: proxy.host, port, localAddress });
+    socket.write(proxyHeader({ address: "2001:db8::7", port: 50_000 }, { address: "2001:db8::1", port: 443 }));
+    const options = {
+      agent: undefined,
+      createConnection: () => tlsConnect({ socket, servername: A, rejectUnauthorized: false }),
+    };
+    return proxy.echo(URL_A, options);
+  };
+  assert.equal((await send(relayPorts.https, "127.85.0.1")).headers["x-forwarded-for"], "2001:db8::7");
+  await assert.rejects(send(relayPorts.https, "127.86.0.1"));
+  await assert.rejects(send(proxyPorts.https, "127.85.0.1"));
 });

@@ -4,12 +4,13 @@
  */
 import { randomInt } from "node:crypto";
 import { plainIp } from "../../base/net/address.ts";
+import { hasRelayPort, relayPortOf } from "../../base/net/relay-port.ts";
 import { duplicate } from "../../kernel/sockets/epoll.ts";
 import type { MeshPort } from "../balancer/types.ts";
-import { proxyHeader } from "../userland-proxy/proxy-protocol.ts";
-import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
 import type { Core } from "../core.ts";
 import { INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "../state.ts";
+import { proxyHeader } from "../userland-proxy/proxy-protocol.ts";
+import type { ProxyEndpoint, ProxyTarget } from "../userland-proxy/types.ts";
 import { stickyMeshTask } from "./balance.ts";
 import { openProxy, type ProxiedPort } from "./proxy.ts";
 
@@ -28,12 +29,14 @@ export class Proxies {
   async ensure(sandbox: SandboxState): Promise<void> {
     for (const endpoint of sandbox.endpoints) {
       const { service } = endpoint;
-      if (!service?.ingressPorts.some(({ proxy }) => proxy)) continue;
+      if (!service || !(service.ingressPorts.some(({ proxy }) => proxy) || hasRelayPort(service.ingressPorts)))
+        continue;
       const ingressPorts = [];
       for (const port of service.ingressPorts) {
         const wants = port.proxy && port.protocol === "tcp";
         const proxied = wants ? await this.#ensure(sandbox.id, plainIp(endpoint.ipv4), port) : undefined;
-        ingressPorts.push(proxied ? { ...port, headedPort: proxied.headedPort } : port);
+        const headedPort = port.proxy ? proxied?.headedPort : relayPortOf(port);
+        ingressPorts.push(headedPort === undefined ? port : { ...port, headedPort });
       }
       endpoint.service = { ...service, ingressPorts };
     }

@@ -4,9 +4,10 @@
  * through `onChange`.
  */
 import { isDeepStrictEqual } from "node:util";
-import { plainIp } from "../../base/net/address.ts";
-import { messageOf } from "../../base/errors.ts";
 import { memoizeLast } from "../../base/collections/memo.ts";
+import { messageOf } from "../../base/errors.ts";
+import { plainIp } from "../../base/net/address.ts";
+import { probeTcp } from "../../base/net/tcp-probe.ts";
 import { createGossip } from "../../gossip/gossip.ts";
 import { type KeyId, keyIds } from "../../gossip/keys.ts";
 import type { Gossip, GossipKey, NodeEvent, TableEvent } from "../../gossip/types.ts";
@@ -14,23 +15,22 @@ import type { Core } from "../core.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
 import { attachedTo } from "../plan/inputs.ts";
-import { isClosed, workloadOf } from "../policy/members.ts";
+import { isClosed, trustsEntryNodes, workloadOf } from "../policy/members.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
 import type { ClusterNetworking } from "../types.ts";
 import { ChangeBatches, type OnChange } from "./change-batches.ts";
-import { EntryNodes } from "./ingress-nodes.ts";
 import { HostProbes, probeHost } from "./host-probes.ts";
-import { type ReceivedRecord, RecordCache } from "./record-cache.ts";
+import { EntryNodes } from "./ingress-nodes.ts";
 import { LastResort } from "./last-resort.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { OwnRecords } from "./own-records.ts";
 import { localParticipants, localStarting, standIns, startsOn, withIpv6 } from "./participants.ts";
+import { type ReceivedRecord, RecordCache } from "./record-cache.ts";
 import { CLOSED_TABLE, ENDPOINT_TABLE, type Participant, PEER_TABLE, STARTING_TABLE } from "./records.ts";
 import { StaleRecords } from "./stale-records.ts";
 import { SupersededTasks } from "./superseded.ts";
-import { type Changed, type RemoteEndpointRecord, NetworkTables } from "./tables.ts";
-import { probeTcp } from "../../base/net/tcp-probe.ts";
 import { SuspectedHosts } from "./suspected-hosts.ts";
+import { type Changed, NetworkTables, type RemoteEndpointRecord } from "./tables.ts";
 
 const withIngressVeth = memoizeLast((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
 
@@ -269,7 +269,7 @@ export class GossipCluster {
   publish(sandbox: SandboxState, endpoint: EndpointState): void {
     const network = this.#core.networks.get(endpoint.networkId);
     // Announce the policy first, so that other hosts guard their bridge ports before they can reach the endpoint.
-    this.own.closed(endpoint, network !== undefined && isClosed(sandbox, network));
+    this.own.closed(endpoint, (network !== undefined && isClosed(sandbox, network)) || trustsEntryNodes(endpoint));
     this.own.peer(endpoint, workloadOf(sandbox));
     if (network?.spec.ingress && sandbox.kind === "ingress") this.own.entryNode(endpoint);
   }

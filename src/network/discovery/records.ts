@@ -12,6 +12,7 @@ import {
 } from "#proto/docker/networkdb/records_pb.js";
 import { isUnicastMac, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
 import type { PublishOptions } from "../../base/net/publish-labels.ts";
+import { relayPortOf } from "../../base/net/relay-port.ts";
 import type { Workload } from "../../base/policy/identity.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
 import type { EndpointState } from "../state.ts";
@@ -97,7 +98,7 @@ export function encodeEndpoint(endpoint: EndpointState, draining: boolean): Uint
               local: port.local ?? false,
             })),
             proxiedPorts: ports.flatMap(({ publishedPort, proxy, headedPort = 0 }) =>
-              proxy ? [{ publishedPort, headedPort }] : [],
+              proxy || headedPort > 0 ? [{ publishedPort, headedPort }] : [],
             ),
             masquerade: service.masquerade ?? false,
             localAddresses: [...(service.localAddresses ?? [])],
@@ -186,11 +187,18 @@ function decodePort(port: PortConfig | undefined): IngressPort[] {
   return [{ name, protocol: protocolName(port.protocol), targetPort, publishedPort }];
 }
 
-function proxiedOf(proxied: readonly ProxiedPort[], { protocol, publishedPort }: IngressPort): Partial<IngressPort> {
+function proxiedOf(
+  proxied: readonly ProxiedPort[],
+  { name, protocol, publishedPort }: IngressPort,
+): Partial<IngressPort> {
   const announced =
     protocol === "tcp" ? proxied.find((proxiedPort) => proxiedPort.publishedPort === publishedPort) : undefined;
   if (!announced) return {};
-  return { proxy: true, ...(validPort(announced.headedPort) && { headedPort: announced.headedPort }) };
+  const hasOwnPort = announced.headedPort === relayPortOf({ name });
+  return {
+    ...(!hasOwnPort && { proxy: true }),
+    ...(validPort(announced.headedPort) && { headedPort: announced.headedPort }),
+  };
 }
 
 const validPort = (port: number) => port > 0 && port < 65536;

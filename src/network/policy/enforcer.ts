@@ -18,11 +18,11 @@ import { type Attached, attachedTo } from "../plan/inputs.ts";
 import type { PlannedTable } from "../plan/nft-table.ts";
 import {
   type EndpointState,
+  type NamespaceKey,
   type NetworkState,
   overlayKey,
   type SandboxState,
   sandboxKey,
-  type NamespaceKey,
 } from "../state.ts";
 import type { SandboxPolicy } from "../types.ts";
 import { type CallerRecord, CallerSets } from "./callers.ts";
@@ -37,6 +37,7 @@ import {
   isRestricted,
   needsGuards,
   sandboxSubject,
+  trustsEntryNodes,
   workloadOf,
 } from "./members.ts";
 import type { OutsideNames } from "./outside-names.ts";
@@ -103,10 +104,13 @@ export class PolicyEnforcer {
     );
     const isEveryPort = needsGuards(this.#core, network, this.#cluster.hasClosedPeers(id));
     if (judged.length === 0) this.#callers.delete(network);
-    const isGuarded = isEveryPort || closed.length + restricted.length > 0;
+    const guardsContainers =
+      ingress && (this.#cluster.hasClosedPeers(id) || local.some(({ endpoint }) => trustsEntryNodes(endpoint)));
+    const containers = local.filter(({ sandbox }) => sandbox.kind === "container");
+    const senders = isEveryPort ? local : guardsContainers ? containers : restricted;
+    const isGuarded = isEveryPort || closed.length + senders.length > 0;
     if ((!isGuarded && judged.length === 0) || this.#core.missing("guards")) return [];
 
-    const senders = isEveryPort ? local : restricted;
     const tables = isGuarded ? [guardTable(network, { senders, isEveryPort, closed, restricted })] : [];
     // A host that cannot enforce policy has no judged tasks, but still guards its ports.
     const family = !this.#core.missing("policy") && bridgeTracking();

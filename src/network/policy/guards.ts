@@ -81,6 +81,7 @@ function sending(network: NetworkState, { senders, isEveryPort, restricted }: Gu
     // These are rules instead of a set, because libnftables 1.0.2 allows no raw payload in a concatenation. Only
     // neighbour advertisements reach this chain.
     chain("advertising", [...targets, "drop"]),
+    ...(isEveryPort ? [] : [portSet("senders", senders)]),
     portSet("restricted", restricted),
     chain(
       "confined",
@@ -95,7 +96,7 @@ function sending(network: NetworkState, { senders, isEveryPort, restricted }: Gu
           ],
     ),
     baseChain("sending", "filter", "prerouting", RAW, [
-      isEveryPort ? 'iifname "vxlan*" accept' : "iifname != @restricted accept",
+      isEveryPort ? 'iifname "vxlan*" accept' : "iifname != @senders accept",
       DROP_VLAN,
       ...(restricted.length > 0 ? ["iifname @restricted jump confined"] : []),
       `${OWN_SOURCE_4} accept`,

@@ -6,10 +6,11 @@
  * to the outside.
  */
 import { memoize } from "../../base/collections/memo.ts";
+import { hasRelayPort } from "../../base/net/relay-port.ts";
 import type { Workload } from "../../base/policy/identity.ts";
 import { isDenyNetwork, parsePolicy, policyOn } from "../../base/policy/labels.ts";
 import type { PolicySubject } from "../../base/policy/verdict.ts";
-import type { NetworkState, SandboxState } from "../state.ts";
+import type { EndpointState, NetworkState, SandboxState } from "../state.ts";
 import type { SandboxPolicy } from "../types.ts";
 
 const parsed = memoize(
@@ -36,6 +37,9 @@ export const isJudged = (sandbox: SandboxState, { spec }: NetworkState): boolean
 /** Whether some connections to the sandbox over this network are refused. */
 export const isClosed = (sandbox: SandboxState, network: NetworkState): boolean =>
   isJudged(sandbox, network) && !policyOn(sandboxSubject(sandbox).policy, network.spec.labels).audit;
+
+/** Whether the endpoint believes what entry nodes say about their clients, so that no container may pass for one. */
+export const trustsEntryNodes = ({ service }: EndpointState): boolean => hasRelayPort(service?.ingressPorts);
 
 /** Whether this host must keep its containers from using another's identity on the network. */
 export function needsGuards(

@@ -11,7 +11,7 @@ import { httpsCalls } from "../calls/https-calls.ts";
 import { requiredEncryptionOf } from "../manager/overlay/encryption.ts";
 import { meets, parseConstraints } from "../manager/scheduler/constraints.ts";
 import { networkIdsOf } from "../policy/specs.ts";
-import { hasFeature } from "../specs/features.ts";
+import { allManagersSupport, hasFeature } from "../specs/features.ts";
 import { isIngress } from "../specs/ingress.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import { versionOf } from "../store/objects.ts";
@@ -168,7 +168,8 @@ export async function enableHttps(manager: HttpsManager, given: GivenOptions, di
     network = await control.createNetwork(proxyNetworkSpec(choice.encryption));
   }
   const exclusions = unfitNodes(control).map(({ id }) => `node.id!=${id}`);
-  const spec = proxyServiceSpec(image, [...options.constraints, ...exclusions], network.id);
+  const hasRelayPorts = allManagersSupport(control.nodes(), "https-routes");
+  const spec = proxyServiceSpec(image, [...options.constraints, ...exclusions], network.id, hasRelayPorts);
   const existing = proxyService(control);
   const warnings = await manager.pinImage(spec, existing);
   const { id: serviceId } = existing

@@ -9,6 +9,8 @@ import { type SwarmAddresses, trustMap } from "./trust.ts";
 
 /** The container's ports, for which HAProxy needs no capability. */
 export const proxyPorts = { http: 8080, https: 8443 } as const;
+/** The ports for IPv6 clients, whose connections begin with a PROXY protocol header. */
+export const relayPorts = { http: 8081, https: 8444 } as const;
 export const CHALLENGE_PATH = "/.well-known/acme-challenge/";
 const HEALTH_PATH = "/.well-known/skein/health";
 /**
@@ -73,11 +75,16 @@ const behindProxies = [
 
 function frontend(
   { accountKey, trustedProxies }: Pick<HttpsSettings, "accountKey" | "trustedProxies">,
+  { ingress }: SwarmAddresses,
   passwordRules: string,
 ): string {
   return `frontend web
-  bind :${proxyPorts.http}
-  bind :${proxyPorts.https} ssl crt-list certificates.list strict-sni alpn h2,http/1.1
+  bind :${proxyPorts.http},:${relayPorts.http}
+  bind :${proxyPorts.https},:${relayPorts.https} ssl crt-list certificates.list strict-sni alpn h2,http/1.1
+  # On ingress, the task's firewall admits only the nodes to these ports.
+  acl relayed dst_port ${relayPorts.http} ${relayPorts.https}
+  tcp-request connection reject if relayed ${ingress.length > 0 ? `!{ src ${ingress.join(" ")} }` : ""}
+  tcp-request connection expect-proxy layer4 if relayed
   http-request set-var(txn.secure) ssl_fc
   ${trustedProxies.length > 0 ? behindProxies : ""}
   ${SET_HOST}
@@ -164,7 +171,11 @@ export function proxyConfiguration(
   const passwords = passwordConfiguration(sites, page);
   files["passwords.map"] = lines(passwords.map);
   files["trusted.map"] = lines(trustMap(settings.trustedProxies, swarm));
-  const sections = [frontend(settings, passwords.rules), ...new Set(routes.map(backends)), ...passwords.sections];
+  const sections = [
+    frontend(settings, swarm, passwords.rules),
+    ...new Set(routes.map(backends)),
+    ...passwords.sections,
+  ];
   const main = [common, ...sections].join("\n");
   const digest = hash("sha256", JSON.stringify([main, files])).slice(0, 32);
   files["haproxy.cfg"] = `${main}

@@ -9,9 +9,10 @@ import {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, UpdateConfig_FailureAction, UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
 import { HTTPS_PROXY, PROXY_NETWORK_LABEL } from "../../base/net/https-labels.ts";
+import { relayPortName } from "../../base/net/relay-port.ts";
 import { POLICY_DEFAULT_LABEL } from "../../base/policy/labels.ts";
 import type { RequiredEncryption } from "../manager/overlay/encryption.ts";
-import { proxyPorts, SERVED_SOCKET } from "./haproxy.ts";
+import { proxyPorts, relayPorts, SERVED_SOCKET } from "./haproxy.ts";
 
 export const DEFAULT_PROXY_IMAGE = "haproxy:3.2-alpine";
 /** A tmpfs, so that no key reaches a worker's disk. */
@@ -48,9 +49,18 @@ const confined = (image: string, script: string) => ({
   stopSignal: "SIGUSR1",
 });
 
-export function proxyServiceSpec(image: string, constraints: readonly string[], networkId: string): ServiceSpec {
+/** `hasRelayPorts` needs a leader whose configuration listens on them. */
+export function proxyServiceSpec(
+  image: string,
+  constraints: readonly string[],
+  networkId: string,
+  hasRelayPorts: boolean,
+): ServiceSpec {
+  const portName = (scheme: keyof typeof relayPorts) => (hasRelayPorts ? relayPortName(relayPorts[scheme]) : scheme);
   const container = {
     ...confined(image, startScript),
+    // A port's new name alone would replace no task.
+    env: hasRelayPorts ? ["SKEIN_RELAY_PORTS=true"] : [],
     mounts: [
       { type: Mount_Type.TMPFS, target: PROXY_DIRECTORY, tmpfsOptions: { sizeBytes: 64n << 20n, mode: 0o1777 } },
     ],
@@ -79,8 +89,8 @@ export function proxyServiceSpec(image: string, constraints: readonly string[], 
     rollback: { parallelism: 1n, order },
     endpoint: {
       ports: [
-        { name: "http", publishedPort: 80, targetPort: proxyPorts.http },
-        { name: "https", publishedPort: 443, targetPort: proxyPorts.https },
+        { name: portName("http"), publishedPort: 80, targetPort: proxyPorts.http },
+        { name: portName("https"), publishedPort: 443, targetPort: proxyPorts.https },
       ],
     },
   });

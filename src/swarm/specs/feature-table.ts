@@ -5,6 +5,7 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { labelRequirements } from "../../base/labels/values.ts";
 import { hasPathOrWildcard, isProxyNetwork, usesHttpsRoutes } from "../../base/net/https-labels.ts";
+import { hasRelayPort } from "../../base/net/relay-port.ts";
 import { needsPolicy } from "../policy/specs.ts";
 import { nameOf } from "../status/names.ts";
 import { containerOf } from "./image-pin.ts";
@@ -97,13 +98,14 @@ export const featureTable = {
         : undefined,
   },
   "https-routes": {
-    help: "runs services whose domains have paths or wildcards; as a manager, also serves redirects and passwords",
+    help: "runs services whose domains have paths or wildcards; as a manager, also serves redirects, passwords and the addresses of IPv6 clients",
     taskObstacle: ({ serviceAnnotations }) =>
       hasPathOrWildcard(serviceAnnotations?.labels) ? "paths and wildcards in domains not supported" : undefined,
-    managerHazard: (service) =>
-      usesHttpsRoutes(service.spec?.annotations?.labels)
-        ? `would serve ${nameOf(service)} without its paths, wildcards, redirects or password`
-        : undefined,
+    managerHazard(service) {
+      if (hasRelayPort(service.spec?.endpoint?.ports)) return "would close the HTTPS proxy to IPv6 clients";
+      if (!usesHttpsRoutes(service.spec?.annotations?.labels)) return undefined;
+      return `would serve ${nameOf(service)} without its paths, wildcards, redirects or password`;
+    },
   },
 } satisfies Record<string, FeatureDefinition>;
 

@@ -5,6 +5,7 @@ import { create } from "@bufbuild/protobuf";
 import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { CERTIFICATE_LABEL, PASSWORD_LABEL, REDIRECTS_LABEL } from "../../../src/base/net/https-labels.ts";
+import { relayPortOf } from "../../../src/base/net/relay-port.ts";
 import { httpsText } from "../../../src/cli/https.ts";
 import { httpsFindings } from "../../../src/diagnostics/health/https-findings.ts";
 import { httpsWarnings } from "../../../src/swarm/https/validate.ts";
@@ -148,7 +149,7 @@ test("the labels wait for all managers, and paths also for the service's nodes",
   await setRole(NodeRole.WORKER);
   for (const labels of routed) await assert.rejects(world.label("web", labels), /upgrade n2$/);
   await world.label("web", { [PASSWORD_LABEL]: "users" });
-  assert.match(promotionObstacle(control.node("n2") ?? assert.fail(), control.services()) ?? "", /or password/);
+  assert.match(promotionObstacle(control.node("n2") ?? assert.fail(), [world.named("web")]) ?? "", /or password/);
   const { id } = await world.site("api", `${A}/api`, {}, everywhere);
   await world.run(MINUTE_MS);
   assert.deepEqual(
@@ -158,4 +159,26 @@ test("the labels wait for all managers, and paths also for the service's nodes",
       .sort(),
     nodeIds.filter((node) => node !== "n2"),
   );
+});
+
+test("the proxy gets its ports for IPv6 clients from the first enable after all managers are upgraded", async (t) => {
+  const world = await httpsWorld(t);
+  const { control, store } = world;
+  await world.describe(
+    "n2",
+    world.features.filter((name) => name !== "https-routes"),
+  );
+  const old = control.node("n2") ?? assert.fail();
+  await store.update((tx) => tx.update("node", { ...old, role: NodeRole.MANAGER }));
+  const { serviceId } = await world.enable();
+  const ports = () =>
+    world
+      .running(serviceId)
+      .map(({ endpoint }) => endpoint?.ports.map((port) => `${port.publishedPort} ${relayPortOf(port)}`).join());
+  assert.deepEqual(ports(), Array(3).fill("80 undefined,443 undefined"));
+  await world.describe("n2", world.features);
+  await world.enable();
+  await world.run(2 * MINUTE_MS);
+  assert.deepEqual(ports(), Array(3).fill("80 8081,443 8444"));
+  assert.match(promotionObstacle(old, control.services()) ?? "", /IPv6 clients/);
 });
