@@ -19,9 +19,9 @@ import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
 import { type Pebble, serveNames, startPebble } from "../support/https/authority.ts";
 import { skeinOk, trySkein, Visitor } from "../support/https/client.ts";
 import { httpsArchive, SITE_IMAGE } from "../support/https/images.ts";
+import { duringRequests } from "../support/https/load.ts";
 import { selfSigned } from "../support/https/own-certificate.ts";
 import { hashes, PASSWORD } from "../support/https/passwords.ts";
-import { duringPosts } from "../support/https/posts.ts";
 import { ManagerLab, managerNames as nodes } from "../support/manager-lab.ts";
 import { consistently, despiteErrors, eventually } from "../support/wait.ts";
 
@@ -508,11 +508,11 @@ test("no key is in an API response, a log or a support bundle", async () => {
   assert.equal(await docker("secret", "ls", "--format", "{{.Name}}"), "bad");
 });
 
-test("twenty domain changes and a renewal lose no POST or WebSocket, and neither does a release lose a POST", async (t) => {
+test("twenty domain changes and a renewal lose no request or WebSocket, and a release loses no request", async (t) => {
   const sockets = await Promise.all(nodes.map(openWebSocket));
   using brief = await startPebble(lab, 14_002, 60);
   visitor.roots.push(brief.root);
-  const changes = await duringPosts(visitor, nodes, SHOP, async () => {
+  const changes = await duringRequests(visitor, nodes, SHOP, async () => {
     for (let change = 1; change <= 20; change++) {
       const domain = `d${change}.example.com`;
       await setDomains("m1", domain);
@@ -535,7 +535,7 @@ test("twenty domain changes and a renewal lose no POST or WebSocket, and neither
     socket.write(Buffer.from([0x81, 0x80, 0, 0, 0, 0]));
     await once(socket, "data");
   }
-  const release = await duringPosts(visitor, nodes, SHOP, async () => {
+  const release = await duringRequests(visitor, nodes, SHOP, async () => {
     await docker(...update("--update-order", "start-first", "--env-add", "RELEASE=2", "shop_api"));
     await skein("wait", "shop_api");
   });
