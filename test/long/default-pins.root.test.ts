@@ -146,7 +146,8 @@ test("a drain for a reboot, a second replica, and stack rm lose no row", async (
 
 test("a rename with and without --prune, and then the old file, leave one writer", async () => {
   const renamed = { postgres: postgres("plain") };
-  assert.match(await deploy("shop", renamed), /waiting for service shop_db/);
+  await deploy("shop", renamed);
+  await shows("shop_postgres", /waiting for service shop_db/);
   await hasAllRows("shop_db", "plain");
   await deploy("shop", renamed, "--prune");
   await nodesOf("shop_postgres");
