@@ -9,6 +9,7 @@ import { releaseIn } from "../sim/invariants/specs.ts";
 import type { Scenario, Step } from "../sim/scenario/types.ts";
 import type { Definition } from "../sim/scenario/workload.ts";
 import { simulate } from "../sim/simulate.ts";
+import { runScript } from "../sim/volume-rules/script.ts";
 import { current, leaderCodeOf } from "./older-leader.ts";
 
 const RELEASE_0_6 = "f2eb8beb";
@@ -62,7 +63,8 @@ for (const [name, { stack, steps, result }] of Object.entries(cases)) {
     const versions = [current, await leaderCodeOf(RELEASE_0_6)];
     let term = 0;
     t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
-    for (const first of [0, 1]) {
+    // Until the migration, this version starts no new slot on a volume.
+    for (const first of stack.a?.mount ? [1] : [0, 1]) {
       for (const [seed, wait] of [0, 0.5, 2, 4].entries()) {
         term = first;
         const elections: Step[] = Array(4).fill({ fault: "leader change", wait: 4 + wait });
@@ -79,6 +81,41 @@ for (const [name, { stack, steps, result }] of Object.entries(cases)) {
         );
       }
     }
+  });
+}
+
+const withVolumes: Record<string, Scenario["stack"]> = {
+  "a database, and replicas with a volume each": { a: { mount: "volume" }, b: { mount: "volume", replicas: 3 } },
+  "services with the label, and a waiting twin": {
+    a: { mount: "shared volume", stay: true, fromCompose: false },
+    b: { mount: "shared volume", stay: true, fromCompose: false, twin: true },
+    c: { mount: "directory", stay: true },
+  },
+  "roles on one volume, and their reader": {
+    a: { mount: "shared volume", constraint: "node.hostname==w1" },
+    b: { mount: "shared volume", constraint: "node.hostname==w1", twin: true, release: 1 },
+    c: { mount: "read-only volume", constraint: "node.hostname==w1", replicas: 2 },
+  },
+};
+
+for (const [name, stack] of Object.entries(withVolumes)) {
+  test(`the upgrade of ${name} restarts nothing, and then the same tasks run after an update`, async (t) => {
+    let code = await leaderCodeOf(RELEASE_0_6);
+    t.mock.method(leaderCode, "next", () => code);
+    await runScript(
+      stack,
+      async (world) => {
+        const [containers, nodes] = [world.containerIds, world.nodesOf("a", "b", "c")];
+        code = current;
+        await world.play({ fault: "leader change" });
+        world.cluster.host("m2").lacksFeatures.clear();
+        await world.play({ fault: "daemon restart", host: "m2", seconds: 1, wait: 30 });
+        assert.deepEqual([storedSchemaVersion(world.cluster.view), world.containerIds], [SCHEMA_VERSION, containers]);
+        await world.play({ do: "edit all and deploy", wait: 45 });
+        assert.deepEqual(world.nodesOf("a", "b", "c"), nodes);
+      },
+      { prepare: ({ cluster }) => beforeUpgrade(cluster) },
+    );
   });
 }
 
