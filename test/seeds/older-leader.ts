@@ -1,6 +1,7 @@
 /** Runs the leader of an earlier release in the simulation. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Dispatcher } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { forwardedWrites } from "../../src/swarm/manager/leadership/writes.ts";
 import type { Entry, StoreBackend } from "../../src/swarm/store/backend.ts";
 import { decodeObject, encode } from "../../src/swarm/store/objects.ts";
@@ -77,7 +78,14 @@ export async function leaderCodeOf(commit: string): Promise<typeof current> {
     const leader = older.createControl(options);
     const follower = current.createControl({ ...options, store: followerStore } as never);
     const writes = Object.keys(forwardedWrites(async () => "", follower));
-    return { ...follower, ...Object.fromEntries(writes.map((name) => [name, leader[name]])) };
+    const forward =
+      (name: string) =>
+      async (...given: unknown[]) => {
+        const result = await leader[name](...given);
+        const isService = result?.$typeName === ServiceSchema.typeName;
+        return isService ? fromBinary(ServiceSchema, older.encode("service", result)) : result;
+      };
+    return { ...follower, ...Object.fromEntries(writes.map((name) => [name, forward(name)])) };
   }
 
   return { ...older, migrateBeforeTerm: async () => {}, createControl, ObjectStore, Dispatcher: EncodingDispatcher };

@@ -15,6 +15,7 @@ import type { HostExecutor } from "../../../src/engine/swarm/executor.ts";
 import { createSwarmHost } from "../../../src/engine/swarm/host.ts";
 import { imageHostOf } from "../../../src/engine/swarm/images/swarm-images.ts";
 import type { ImageHost } from "../../../src/engine/swarm/images/types.ts";
+import type { Volumes } from "../../../src/engine/types.ts";
 import { Agent } from "../../../src/swarm/agent/agent.ts";
 import { Remotes } from "../../../src/swarm/agent/remotes.ts";
 import type { LocalNode, SwarmNode } from "../../../src/swarm/types.ts";
@@ -40,6 +41,7 @@ export class SimDaemon {
   readonly process: SimProcess;
   readonly agent: Agent;
   readonly images: ImageHost;
+  readonly volumes: Volumes;
   readonly #executor: HostExecutor;
   readonly #cluster: SimCluster;
   readonly #host: SimHost;
@@ -84,6 +86,7 @@ export class SimDaemon {
     };
     attach(swarm);
     this.#executor = executor;
+    this.volumes = engine.volumes;
     this.images = imageHostOf(engine, clock, log);
     const pins = new ImagePins(this.images);
     this.#createRouter = () =>

@@ -1,6 +1,5 @@
 /** A simulated host: its machine, its daemon, and the outages that are in effect. */
 import { sleep } from "../../../src/base/time/clock.ts";
-import { endDeletedVolume } from "../../../src/swarm/manager/data/pins/deleted-volumes.ts";
 import { memoryTaskDb } from "../../support/memory-task-db.ts";
 import { SimDisk } from "../fakes/disk.ts";
 import type { SimMachine } from "../fakes/machine.ts";
@@ -14,7 +13,6 @@ export type Outage = "daemon restart" | "power loss" | "partition";
 const SUSPICION_MS = 900;
 const LEAVE_MS = 2_000;
 const JOIN_MS = 500;
-const REPORT_MS = 500;
 
 export class SimHost {
   readonly name: string;
@@ -96,19 +94,6 @@ export class SimHost {
     this.taskDb = memoryTaskDb();
     this.nodeIds.push(`${this.name}-${this.nodeIds.length + 1}`);
     await cluster.admit(this);
-  }
-
-  /** Deletes a volume through the engine, which tells the managers as soon as it reaches them. */
-  deleteVolume(name: string): void {
-    const { nodeId, machine } = this;
-    const wasInUse = machine.pruneExemptions.volumes.includes(name);
-    machine.volumes.delete(name);
-    const report = () => {
-      const { leader, time } = this.#cluster;
-      if (!leader || !this.isOnline || !this.daemon) return void time.after(REPORT_MS, report);
-      void leader.store.update((tx) => endDeletedVolume(tx, nodeId, name, wasInUse, leader.process.now()));
-    };
-    report();
   }
 
   reconcile(): void {

@@ -1,5 +1,6 @@
 /** What the check before a start, and the search before a first pin, see of a simulated machine's volumes. */
-import type { DirectoryDisk } from "../../../src/engine/volumes/directory-records.ts";
+import type { DeletionHost } from "../../../src/engine/volumes/deletion-reports.ts";
+import type { DirectoryDisk, DirectoryRecords } from "../../../src/engine/volumes/directory-records.ts";
 import type { FoundVolume } from "../../../src/swarm/calls/search-calls.ts";
 import { EXTERNAL_VOLUME, type SimMachine } from "./machine.ts";
 
@@ -38,5 +39,19 @@ export const simDirectoryDisk = (machine: SimMachine): DirectoryDisk => ({
   readRecords: () => machine.directoryRecords,
   writeRecords(text) {
     machine.directoryRecords = text;
+  },
+});
+
+export const simDeletionHost = (machine: SimMachine, records: DirectoryRecords): DeletionHost => ({
+  hasVolume: (name) => machine.volumes.has(name),
+  describePinned(name) {
+    const record = records.recordedDirectory(name);
+    const { dataId = "", generation = 1 } = machine.describeVolume(name);
+    const wasInUse = machine.pruneExemptions.volumes.includes(name);
+    return record && { name, checkId: record.checkId, dataId, generation, wasInUse };
+  },
+  readReports: () => machine.deletionReports,
+  writeReports(text) {
+    machine.deletionReports = text;
   },
 });

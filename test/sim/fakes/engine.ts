@@ -4,11 +4,12 @@ import { notFound, SkeinError } from "../../../src/base/errors.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { type Clock, sleep } from "../../../src/base/time/clock.ts";
 import type { Containers, Engine, EngineEvent, Images } from "../../../src/engine/types.ts";
+import { DeletionReports } from "../../../src/engine/volumes/deletion-reports.ts";
 import { DirectoryRecords } from "../../../src/engine/volumes/directory-records.ts";
 import type { NetworkSpec } from "../../../src/network/types.ts";
 import type { ImageStore } from "../../../src/runtime/types.ts";
 import type { SwarmNode } from "../../../src/swarm/types.ts";
-import { describeSimVolume, simDirectoryDisk } from "./directories.ts";
+import { describeSimVolume, simDeletionHost, simDirectoryDisk } from "./directories.ts";
 import { hasPlugin, NESTED_PATH, PLUGIN, type SimContainer, type SimMachine } from "./machine.ts";
 
 const CREATE_MS = 8;
@@ -46,11 +47,19 @@ export function createSimEngine({
       yield { status: await store.pull(reference, options) };
     },
   };
+  const pinnedDirectories = new DirectoryRecords(simDirectoryDisk(machine), clock, nullLogger);
+  const deletionReports = new DeletionReports(simDeletionHost(machine, pinnedDirectories), clock, nullLogger);
   return {
     swarm,
     images,
     containers: { ...containersOf(machine, clock, stream), attached: () => [] },
-    volumes: { inspect: async (name: string) => (machine.volumes.has(name) ? {} : Promise.reject(notFound(name))) },
+    volumes: {
+      inspect: async (name: string) => (machine.volumes.has(name) ? {} : Promise.reject(notFound(name))),
+      async remove(name: string) {
+        await deletionReports.record(name, async () => machine.volumes.delete(name));
+        await deletionReports.deliver([name]);
+      },
+    },
     transfers: { stagingPath, isSuperseded: machine.isSuperseded },
     runtime: { images: store },
     network: { ...networkOf(), ...trafficOf(machine, running), isSilent },
@@ -58,8 +67,8 @@ export function createSimEngine({
     defaults: { allowedDevices: [SHARED_DEVICE], cdiSpecDirs: [], stopTimeout: 10 },
     plugins: { volumeDrivers: () => (hasPlugin(machine.name) ? [PLUGIN] : []), onVolumeDriversChange: () => () => {} },
     pruneExemptions: { set: (next: object) => Object.assign(machine.pruneExemptions, next) },
-    pinnedDirectories: new DirectoryRecords(simDirectoryDisk(machine), clock, nullLogger),
-    deletionReports: { connect() {} },
+    pinnedDirectories,
+    deletionReports,
     findVolumes: async (names: string[]) => {
       if (machine.volumeSearchMs > 0) await sleep(clock, machine.volumeSearchMs);
       return names.flatMap((name) => describeSimVolume(machine, name) ?? []);

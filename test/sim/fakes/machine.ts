@@ -90,6 +90,8 @@ export class SimMachine {
   readonly inodes = new Map<symbol, number>();
   /** What the daemon has stored about its pinned directories. */
   directoryRecords: string | undefined;
+  /** Likewise, about deleted volumes that the managers may not know of. */
+  deletionReports: string | undefined;
   readonly images = new HostImages();
   /** All other paths exist. */
   readonly missingPaths = new Set<string>();

@@ -297,7 +297,7 @@ export class Operator {
         return this.#deploy(this.#stack, operation.prune);
       case "volume rm": {
         const names = mountsOf(name, inFile).flatMap(({ Source }) => Source?.replace("{{.Task.Slot}}", "1") ?? []);
-        for (const host of this.#cluster.hosts) if (host.daemon) this.#deleteVolumes(host, names);
+        for (const host of this.#cluster.hosts) await this.#deleteVolumes(host, this.#unused(host, names));
         return;
       }
       case "change the volume":
@@ -451,19 +451,23 @@ export class Operator {
     const imageIds = [...machine.images.records.values()].flatMap(({ image }) => (kept.has(image.id) ? [] : image.id));
     machine.images.removeAllBut(kept);
     const unspared = [...machine.volumes.keys()].filter((name) => !spared.volumes.includes(name));
-    this.prunes.emit({ nodeId, volumes: this.#deleteVolumes(host, unspared), imageIds });
+    const volumes = this.#unused(host, unspared);
+    this.prunes.emit({ nodeId, volumes, imageIds });
+    await this.#deleteVolumes(host, volumes);
   }
 
-  /** Leaves those that a container or a transfer uses. */
-  #deleteVolumes(host: SimHost, names: readonly string[]): string[] {
-    const { machine } = host;
+  /** Those of the volumes that the host has, and that no container or transfer uses. */
+  #unused({ machine }: SimHost, names: readonly string[]): string[] {
     const used = [...machine.containers.values()].flatMap(({ mounts }) => mounts.map(({ source }) => source));
-    const unused = names.filter((name) => machine.volumes.has(name) && !used.includes(name) && !machine.isSealed(name));
-    for (const name of unused) {
-      this.deletions.emit({ content: machine.volumes.get(name) });
-      host.deleteVolume(name);
-    }
-    return unused;
+    return names.filter((name) => machine.volumes.has(name) && !used.includes(name) && !machine.isSealed(name));
+  }
+
+  async #deleteVolumes({ daemon, machine }: SimHost, names: readonly string[]): Promise<void> {
+    if (!daemon) return;
+    for (const name of names) this.deletions.emit({ content: machine.volumes.get(name) });
+    const { promise: killed, resolve } = Promise.withResolvers<void>();
+    const removals = Promise.all(names.map((name) => daemon.volumes.remove(name, false)));
+    await Promise.race([removals, killed]).finally(daemon.process.killed.on(resolve));
   }
 
   async #followStop(id: string): Promise<void> {
