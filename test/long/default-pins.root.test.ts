@@ -209,7 +209,7 @@ test("a service on an external volume with options spreads and fails over", asyn
   await eventually("both replicas have left", async () => !(await nodesOf("nas_app", 2)).includes(home as string));
 });
 
-test("an image's VOLUME below a volume keeps its files through a restart, a move and unpin", async () => {
+test("an image's VOLUME below a volume keeps its files through a restart, a move, jobs and unpin", async () => {
   for (const host of hosts) {
     await lab.ok(host, "create", "--name", "template", POSTGRES_IMAGE, "true");
     await lab.ok(host, "commit", "--change", "VOLUME /srv/data", "template", "nested");
@@ -218,7 +218,13 @@ test("an image's VOLUME below a volume keeps its files through a restart, a move
   await deploy("nest", { app: { ...box, image: "nested", command: "sleep 9007", volumes: ["data:/srv"] } });
   const [home] = await nodesOf("nest_app");
   await sh("docker exec nest_app.1 sh -c 'echo rows >/srv/data/file'");
+  const job = (access: string, script: string) =>
+    `docker service create -q --no-resolve-image --name nest_${access} --mode replicated-job --restart-condition none ` +
+    `--label skein.volume.access=${access} --mount src=nest_data,dst=/srv nested sh -c '${script}'`;
   for (const command of [
+    `${job("live", "grep rows /srv/data/file")} && docker service logs nest_live | grep rows`,
+    `docker exec nest_app.1 rm /srv/data/file && ${job("replace", "mkdir -p /srv/data; echo rows >/srv/data/file")}`,
+    "docker service rm nest_live nest_replace",
     "docker service update -q --no-resolve-image --force nest_app",
     `skein service move nest_app ${home === "worker-1" ? "worker-2" : "worker-1"}`,
     "skein service unpin nest_app && docker service update -q --no-resolve-image --force nest_app",

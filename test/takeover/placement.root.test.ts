@@ -73,3 +73,20 @@ test("the manager's database is announced as pinned, and stays with its data", a
   assert.match(await convert(lab, "m", "run"), /^warn +swarm: these services will be pinned.*: ledger/m);
   await hasStarted("m", "ledger", 2);
 });
+
+test("going back, default pins need one consent, and a volume that holds an image's VOLUME is refused", async () => {
+  await manager.docker(`create --name template ${BOX}`, IDLE);
+  await lab.ok("m", "commit", "--change", "VOLUME /srv/data", "template", "nested");
+  const options = "--constraint node.hostname==m --mount src=nest,dst=/srv --stop-grace-period 0s";
+  await manager.docker(`service create -q --no-resolve-image --name nest ${options} nested`, IDLE);
+  const { code, stdout } = await takeover(lab, "m", "back", { flags: ["--accept"] });
+  assert.equal(code, 1);
+  assert.match(stdout, /^refuse +service nest: Docker would hide its files in \/srv\/data/m);
+  assert.match(stdout, /^confirm +swarm: Docker has no pins.*: ledger$/m);
+  await manager.docker("service rm nest");
+  await eventually("its task is gone", async () => (await manager.docker("ps -aq -f name=nest")) === "");
+  await manager.docker("volume rm nest");
+  await manager.docker("service update -d --no-resolve-image --constraint-add node.hostname==m ledger");
+  await convert(lab, "m", "back", { flags: ["--accept"] });
+  await hasStarted("m", "ledger", 3);
+});
