@@ -348,6 +348,7 @@ test("tunnels: only swarm hosts are accepted, on the data path address; other se
     udp dport != 4789 accept
     fib daddr . iif type != local counter name elsewhere drop
     ip daddr 192.0.2.1 ip saddr @hosts4 accept
+    @th,64,32 0x534b4549 accept
     counter name strangers
     update @strangers4 { ip saddr counter }
     update @strangers6 { ip6 saddr counter }
