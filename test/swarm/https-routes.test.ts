@@ -120,10 +120,8 @@ test("a password covers all paths of its domain, and no other domain", async (t)
     assert.equal((await proxy.fetch(`http://${A}/.well-known/${path}`)).status, 200);
 });
 
-test("wrong passwords are limited for each address and in total, and block neither other sites nor those who are admitted", async (t) => {
+test("wrong passwords are limited for each address, and block neither other sites nor those who are admitted", async (t) => {
   const proxy = await lockedSites(t);
-  // The total then does not decay on a slow machine.
-  proxy.edits.push(["gpc0_rate(10s)", "gpc0_rate(1m)"]);
   await proxy.start();
   const hashed = async (address: string) => {
     const statuses = [];
@@ -137,11 +135,20 @@ test("wrong passwords are limited for each address and in total, and block neith
   assert.equal(await hashed("127.85.0.1"), 10);
   const others = [login("sha256", PASSWORD), login("bcrypt", PASSWORD), login("sha256", PASSWORD, "127.85.0.2")];
   assert.deepEqual(await Promise.all(others.map((options) => proxy.status(A, options))), [429, 200, 200]);
-  assert.deepEqual([await hashed("127.85.0.3"), await hashed("127.85.0.4"), await hashed("127.85.0.5")], [10, 10, 0]);
   assert.deepEqual(
     [await proxy.status(A, login("bcrypt", PASSWORD)), await proxy.status(B, login("any", "thing"))],
     [200, 200],
   );
+});
+
+test("no password is hashed right after a wrong one, from whichever address", async (t) => {
+  const proxy = await lockedSites(t);
+  proxy.edits.push(["(last-failure,300) lt 300", "(last-failure,60000) lt 50000"]);
+  await proxy.start();
+  assert.equal(await proxy.status(A, login("bcrypt", PASSWORD)), 200);
+  assert.equal(await proxy.status(A, login("bcrypt", "wrong", "127.85.0.2")), 401);
+  assert.equal(await proxy.status(A, login("bcrypt", "wrong", "127.85.0.3")), 429);
+  assert.deepEqual([await proxy.status(A, login("bcrypt", PASSWORD)), await proxy.status(B)], [200, 200]);
 });
 
 test("a domain whose password is missing after a rollback admits no request", async (t) => {

@@ -8,8 +8,9 @@ import type { Site } from "./sites.ts";
 
 /** Wrong passwords in a minute from one IPv4 address or IPv6 /64. */
 const ADDRESS_FAILURES = 10;
-/** Wrong passwords in ten seconds from all addresses. */
-const TOTAL_FAILURES = 30;
+/** After a wrong password from any address, nothing is hashed for this long, so that hashes never run back to back. */
+const GAP_MS = 300;
+const IN_GAP = `{ int(0),table_idle(last-failure,${GAP_MS}) lt ${GAP_MS} }`;
 const ADDRESS = "src,ipmask(32,64)";
 
 const tables = `backend admitted
@@ -18,8 +19,8 @@ const tables = `backend admitted
 backend address-failures
   stick-table type ipv6 size 100k expire 2m store gpc0,gpc0_rate(1m)
 
-backend total-failures
-  stick-table type integer size 1 expire 1m store gpc0,gpc0_rate(10s)
+backend last-failure
+  stick-table type integer size 1 expire 1m
 `;
 
 /** Writes every byte as an escape, so that no character has a meaning in the configuration. */
@@ -49,9 +50,11 @@ export function passwordConfiguration(sites: readonly Site[], page: (title: stri
     'http-request set-var-fmt(txn.login) "%[var(txn.users)] %[src] %[req.fhdr(authorization,1)]" if locked',
     "http-request set-var(txn.login) var(txn.login),sha2(256) if locked",
     "acl admitted var(txn.login),in_table(admitted)",
+    `acl exhausted ${ADDRESS},table_gpc0_rate(address-failures) ge ${ADDRESS_FAILURES}`,
+    `http-request pause ${GAP_MS + 50}ms if locked !admitted !exhausted ${IN_GAP}`,
     "http-request track-sc0 var(txn.login) table admitted if locked admitted",
-    `${delay} if locked !admitted { ${ADDRESS},table_gpc0_rate(address-failures) ge ${ADDRESS_FAILURES} }`,
-    `${delay} if locked !admitted { int(0),table_gpc0_rate(total-failures) ge ${TOTAL_FAILURES} }`,
+    `${delay} if locked !admitted exhausted`,
+    `${delay} if locked !admitted ${IN_GAP}`,
     ...lists
       .keys()
       .map(
@@ -59,9 +62,8 @@ export function passwordConfiguration(sites: readonly Site[], page: (title: stri
           `http-request track-sc0 var(txn.login) table admitted if { var(txn.users) -m str ${name} } !admitted { http_auth(${name}) }`,
       ),
     `http-request track-sc1 ${ADDRESS} table address-failures if locked !admitted`,
-    "http-request track-sc2 int(0) table total-failures if locked !admitted",
+    "http-request track-sc2 int(0) table last-failure if locked !admitted",
     "http-request sc-inc-gpc0(1) if locked !admitted",
-    "http-request sc-inc-gpc0(2) if locked !admitted",
     `${ask} if locked !admitted`,
     // The service may have a login of its own, and must not learn this one.
     "http-request del-header authorization if locked",
