@@ -7,7 +7,6 @@ import { messageOf } from "../../base/errors.ts";
 import { shellWord } from "../../base/quoting.ts";
 import { formatSize } from "../../base/size.ts";
 import {
-  canCheck,
   missingFileProblems,
   nestedRefusal,
   nestedText,
@@ -16,6 +15,7 @@ import {
 } from "../../swarm/manager/data/moves/preflight.ts";
 import { slotKey } from "../../swarm/manager/data/moves/record.ts";
 import { checkBeforeCopy } from "../../swarm/manager/data/pins/start-checks.ts";
+import { canCheck } from "../../swarm/manager/orchestrator/fetching/fetch-rules.ts";
 import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/tasks.ts";
 import { hasFeature } from "../../swarm/specs/features.ts";
 import { knownSchemaVersion, schemaVersionAfter } from "../../swarm/specs/schema-version.ts";

@@ -8,7 +8,7 @@ import { getsNewTask } from "../../swarm/manager/orchestrator/slots/eligibility.
 import { stateSince, storedTimes, type TimeInputs } from "../../swarm/manager/orchestrator/inputs.ts";
 import { completionWindowMs, isFinishedScript } from "../../swarm/manager/orchestrator/tasks/one-shot.ts";
 import { hasExitedByItself } from "../../swarm/manager/orchestrator/tasks/restarts.ts";
-import { byAge, isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/tasks/task.ts";
+import { isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import {
   isRolledBack,
   isRollingBack,
@@ -25,6 +25,7 @@ import {
   isRefused,
   stateOf,
   runTimeMs,
+  byAge,
 } from "../../swarm/manager/tasks.ts";
 import { hasWaitingText } from "../../swarm/specs/start-order.ts";
 import { failingCheckOf } from "../../swarm/status/service-status.ts";

@@ -89,3 +89,8 @@ export function runTimeMs(task: Task, wall: number): number {
 
 export const isScaledToZero = ({ spec }: Service): boolean =>
   spec?.mode.case === "replicated" && spec.mode.value.replicas === 0n;
+
+export const createdAt = (task: Task) => timestampMs(task.meta?.createdAt);
+
+/** Oldest first. */
+export const byAge = (a: Task, b: Task) => createdAt(a) - createdAt(b) || (a.id < b.id ? -1 : 1);

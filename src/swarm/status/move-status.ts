@@ -6,7 +6,7 @@ import type { Node, Task, TaskOrigin } from "#proto/docker/swarmkit/objects_pb.j
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { maxOf } from "../../base/collections/list.ts";
 import { MOVE_RECOVERY_MS, TASK_REPORT_MS, timestampMs } from "../manager/defaults.ts";
-import { byAge, createdAt, moveMonitorMs } from "../manager/orchestrator/tasks/task.ts";
+import { moveMonitorMs } from "../manager/orchestrator/tasks/task.ts";
 import {
   exitReason,
   isDesiredRunning,
@@ -18,6 +18,8 @@ import {
   isRefused,
   isToMove,
   stateOf,
+  byAge,
+  createdAt,
 } from "../manager/tasks.ts";
 import { stateLostByMove } from "../volumes/storage.ts";
 import type { ControlApi } from "../types.ts";

@@ -4,8 +4,18 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { jobView } from "../manager/jobs/status.ts";
 import { getsNewTask } from "../manager/orchestrator/slots/eligibility.ts";
 import { hasExitedByItself } from "../manager/orchestrator/tasks/restarts.ts";
-import { byAge, tasksBySlot } from "../manager/orchestrator/tasks/task.ts";
-import { exitReason, isDesiredRunning, isJob, isLost, isOnNode, isOver, isRefused, stateOf } from "../manager/tasks.ts";
+import { tasksBySlot } from "../manager/orchestrator/tasks/task.ts";
+import {
+  exitReason,
+  isDesiredRunning,
+  isJob,
+  isLost,
+  isOnNode,
+  isOver,
+  isRefused,
+  stateOf,
+  byAge,
+} from "../manager/tasks.ts";
 import { isStateful } from "../volumes/storage.ts";
 import { nameOf, nodeNameOf, stoppedText } from "./names.ts";
 

@@ -15,8 +15,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { AllocatorState } from "../../../src/swarm/manager/allocator/state.ts";
 import { Heartbeats } from "../../../src/swarm/manager/dispatcher/heartbeats.ts";
-import { byAge } from "../../../src/swarm/manager/orchestrator/tasks/task.ts";
-import { stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { stateOf, byAge } from "../../../src/swarm/manager/tasks.ts";
 import { createWorld, service, type World } from "./support/world.ts";
 
 const HOUR = 3_600_000;

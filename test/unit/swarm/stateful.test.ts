@@ -13,8 +13,8 @@ import {
   EngineDescriptionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../src/engine/swarm/events.ts";
-import { MAX_LEFTOVER_PINS } from "../../../src/swarm/manager/data/pins/changes.ts";
 import { pinnedResources } from "../../../src/swarm/manager/data/pins/pinned-resources.ts";
+import { MAX_LEFTOVER_PINS } from "../../../src/swarm/manager/data/pins/pins.ts";
 import { writePins } from "../../../src/swarm/manager/data/pins/records.ts";
 import { releaseSlot } from "../../../src/swarm/manager/data/pins/release.ts";
 import { stateOf } from "../../../src/swarm/manager/tasks.ts";

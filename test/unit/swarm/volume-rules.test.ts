@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { create } from "@bufbuild/protobuf";
-import { type Service, ServiceSchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Service, ServiceSchema, VolumePinSchema, VolumeCopySchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { volumePerSlot } from "../../../src/cli/deploy/translate/replica-volumes.ts";
 import { recordVolumesWithOptions } from "../../../src/swarm/manager/data/pins/changes.ts";
@@ -335,4 +335,15 @@ test("a task is told which of its volumes have a pin, also after unpin", async (
   assert.deepEqual([world.task(db).startCheck, world.task(db).pinnedVolumes], [undefined, ["data"]]);
   const cache = await world.deploy({ name: "cache", labels: UNPINNED, mounts: [volume("cache")] });
   assert.deepEqual(world.task(cache).pinnedVolumes, []);
+});
+
+test("a first pin avoids a node from which a volume of that name has moved away", async (t) => {
+  const world = await swarm(t);
+  await world.store.update((tx) => {
+    const node = structuredClone(tx.get("node", "n1"));
+    assert.ok(node);
+    node.volumeCopies.push(create(VolumeCopySchema, { name: "data", dataId: "d", generation: 2, tombstone: true }));
+    tx.update("node", node);
+  });
+  assert.deepEqual(runningOn(world, await world.deploy()), ["n2"]);
 });

@@ -22,7 +22,7 @@ import type { ObjectOf } from "../../store/objects.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import type { ControlApi } from "../../types.ts";
-import { tasksKeptWithData } from "../data/index.ts";
+import { tasksKeptWithData } from "../data/planning.ts";
 import { dependenciesOf } from "../dispatcher/assignments.ts";
 import { specsInUse } from "../jobs/record.ts";
 import { outOfSequence, rpcError } from "./errors.ts";

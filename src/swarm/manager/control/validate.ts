@@ -45,12 +45,12 @@ import { isIpv6Config } from "../allocator/ipv6.ts";
 import { isIngressPort } from "../allocator/plan.ts";
 import type { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL } from "../bootstrap.ts";
+import { accessProblem } from "../data/index.ts";
 import { durationMs } from "../defaults.ts";
 import { scheduleProblem } from "../jobs/check.ts";
 import { hasNoReplicas, keepsRun, specsInUse } from "../jobs/record.ts";
 import { encryptionNames, noCapableNode, requiredEncryptionOf } from "../overlay/encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
-import { accessProblem } from "../data/index.ts";
 import { rpcError } from "./errors.ts";
 
 const dnsName = /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/;

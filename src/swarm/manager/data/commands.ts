@@ -8,9 +8,10 @@ import { unpinnedData } from "./moves/drain-volumes.ts";
 import { planVolumeMove } from "./moves/plan.ts";
 import { beginReinstate } from "./moves/reinstate.ts";
 import { beginMove, cancelVolumeMove } from "./moves/transitions.ts";
-import { inheritedCommands, pinService, unpinService } from "./pins/commands.ts";
+import { pinService, unpinService } from "./pins/commands.ts";
 import { allPins } from "./pins/records.ts";
 import { releaseSlot } from "./pins/release.ts";
+import { inheritedCommands } from "./pins/remembered.ts";
 import { scalingWait, writerWarnings } from "./writers/warnings.ts";
 
 type DataApi = Pick<

@@ -24,6 +24,7 @@ import type { Clock } from "../../../base/time/clock.ts";
 import { sleep } from "../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { isSkeinNode } from "../control/roles.ts";
+import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../data/index.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../defaults.ts";
 import { endTask } from "../orchestrator/slots/stops.ts";
 import { concernsWireguard, wireguardHosts } from "../overlay/wireguard.ts";
@@ -38,7 +39,6 @@ import { ReportTimes } from "./report-times.ts";
 import { StackServices } from "./stack-services.ts";
 import { awaitingSession, isKnown, StatusWriter } from "./status.ts";
 import { outdatedNodeRefusal } from "../../specs/oldest-version.ts";
-import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../data/index.ts";
 import { validDescription, validTaskStatus } from "../reports/validate.ts";
 import { nodeWriteBytes, taskWriteBytes, WriteBudget } from "../reports/write-budget.ts";
 

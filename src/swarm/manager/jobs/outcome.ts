@@ -20,8 +20,7 @@ import { timestampMs } from "../defaults.ts";
 import { getsNewTask } from "../orchestrator/slots/eligibility.ts";
 import { neverRestarts } from "../orchestrator/moves/failover.ts";
 import { shouldRestart } from "../orchestrator/tasks/restarts.ts";
-import { byAge } from "../orchestrator/tasks/task.ts";
-import { isDesiredRunning, isGlobal, isOver, stateOf } from "../tasks.ts";
+import { isDesiredRunning, isGlobal, isOver, stateOf, byAge } from "../tasks.ts";
 import { allMoves, isUnderWay } from "../data/moves/record.ts";
 import { asRun, hasNoReplicas, isOfCurrentRun, iterationOf, recordOf } from "./record.ts";
 

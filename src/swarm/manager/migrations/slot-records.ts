@@ -5,9 +5,9 @@ import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/type
 import type { Reader } from "../../store/memory.ts";
 import { storedRollout } from "../orchestrator/rollouts/record.ts";
 import { hasExitedByItself, sharesAttempts, withRestart } from "../orchestrator/tasks/restarts.ts";
-import { byAge, isOfVersion } from "../orchestrator/tasks/task.ts";
+import { isOfVersion } from "../orchestrator/tasks/task.ts";
 import { updateFailureOf, isRolledBack } from "../orchestrator/updates/update-status.ts";
-import { exitReason, isJob, slotOf } from "../tasks.ts";
+import { exitReason, isJob, slotOf, byAge } from "../tasks.ts";
 import { rebuiltRollout } from "./rebuilt-rollout.ts";
 import type { MigrationWrite } from "./types.ts";
 

@@ -11,8 +11,7 @@ import {
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { relabelled } from "../../policy/specs.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { writeService } from "../data/index.ts";
-import { timestampMs } from "../defaults.ts";
+import { storeWithPins } from "../data/planning.ts";
 import { isToMove, slotOf } from "../tasks.ts";
 import type { StoreStep } from "./slots/steps.ts";
 import { desiredStateAfter, endIfUnassigned } from "./slots/stops.ts";
@@ -116,8 +115,7 @@ export class Actions {
     if (this.service && service && service.spec === planned.spec) {
       const edited = this.service(service);
       // An automatic rollback may undo a rename, or bring a volume back.
-      if (edited.spec === service.spec) tx.update("service", edited);
-      else writeService(tx, service, edited, timestampMs(edited.updateStatus?.startedAt));
+      storeWithPins(tx, service, edited);
     }
     return left;
   }

@@ -10,16 +10,15 @@ import type { Clock } from "../../../base/time/clock.ts";
 import { isStateful } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
+import { dataWait, pinInputs } from "../data/planning.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { HeldResources, stillHas } from "../scheduler/generic.ts";
 import { genericOf } from "../scheduler/nodes.ts";
-import { isDesiredRunning, isLost, isOnNode } from "../tasks.ts";
+import { isDesiredRunning, isLost, isOnNode, byAge } from "../tasks.ts";
 import { evict } from "./evict.ts";
 import { awaitsPrerequisites } from "./updates/prerequisites.ts";
 import { endTask } from "./slots/stops.ts";
-import { byAge } from "./tasks/task.ts";
-import { dataWait, pinInputs } from "../data/index.ts";
 
 const DEBOUNCE_MS = 100;
 

@@ -4,6 +4,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { initialHold } from "../../specs/start-order.ts";
 import type { Transaction } from "../../store/transaction.ts";
+import { byAge } from "../tasks.ts";
 import { Actions } from "./actions.ts";
 import { storedInputs } from "./inputs.ts";
 import { slotHistory } from "./tasks/next-task.ts";
@@ -12,7 +13,6 @@ import { readSlot } from "./slots/read-slot.ts";
 import type { EvictionCause } from "./slots/slot.ts";
 import { type SlotStep, slotSteps, stop } from "./slots/steps.ts";
 import { requestedStop } from "./slots/stops.ts";
-import { byAge } from "./tasks/task.ts";
 
 /** `reason` is shown with the task in `service ps`. */
 export function evict(tx: Transaction, task: Task, cause: EvictionCause, wall: number, reason?: string): void {

@@ -4,7 +4,7 @@
  */
 import type { Cluster, Node, Rollout, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../store/memory.ts";
-import { allPins } from "../data/index.ts";
+import { allPins } from "../data/planning.ts";
 import { timestampMs } from "../defaults.ts";
 import type { HasReported } from "../dispatcher/report-times.ts";
 import { stateOf } from "../tasks.ts";

@@ -9,7 +9,7 @@ import { isStateful } from "../../volumes/storage.ts";
 import { TASK_HISTORY } from "../defaults.ts";
 import { hasAttemptFailed, type JobPlace, placeKey, placesToFill, takesNewTasks } from "../jobs/outcome.ts";
 import { asRun, hasNoReplicas, isOfCurrentRun, recordOf } from "../jobs/record.ts";
-import { isDesiredRunning, isGlobal, isOnNode, isOver } from "../tasks.ts";
+import { isDesiredRunning, isGlobal, isOnNode, isOver, byAge } from "../tasks.ts";
 import { mayStillRun } from "./moves/failover.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { nextTask, slotHistory } from "./tasks/next-task.ts";
@@ -17,7 +17,6 @@ import { restartDelayMs, shouldRestart, withRestart } from "./tasks/restarts.ts"
 import { decideStart } from "./slots/starts.ts";
 import { type SlotStep, stop } from "./slots/steps.ts";
 import { isOverdueLiveJob, jobStop, removalStops } from "./slots/stops.ts";
-import { byAge } from "./tasks/task.ts";
 
 export function jobSteps(inputs: OrchestratorInputs): SlotStep[] {
   const world = { ...inputs, service: asRun(inputs.service) };

@@ -13,7 +13,7 @@ import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { isAccessTask } from "../../volumes/access.ts";
 import { rollbackRefusal } from "../control/rollback-refusal.ts";
-import { allPins, pinsChangedBy, stays } from "../data/index.ts";
+import { allPins, pinsChangedBy, stays } from "../data/planning.ts";
 import type { HasReported } from "../dispatcher/report-times.ts";
 import { ReconcileLoop } from "../loop.ts";
 import type { Forecaster } from "../scheduler/forecast.ts";

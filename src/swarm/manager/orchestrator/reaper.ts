@@ -11,9 +11,9 @@ import { withFailuresOf } from "../../status/failures.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { TASK_HISTORY } from "../defaults.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { isOver, slotOf, stateOf } from "../tasks.ts";
+import { isOver, slotOf, stateOf, byAge } from "../tasks.ts";
 import { taskVersionKey } from "./rollouts/version.ts";
-import { byAge, lastHolder } from "./tasks/task.ts";
+import { lastHolder } from "./tasks/task.ts";
 import { isOfCurrentRun } from "../jobs/record.ts";
 
 const DEBOUNCE_MS = 100;

@@ -6,11 +6,11 @@ import { create } from "@bufbuild/protobuf";
 import { NetworkAttachmentSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
+import { PinnedPlacer } from "../data/index.ts";
 import { asShutDown } from "../orchestrator/slots/stops.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeInfo, NodeSet } from "./nodes.ts";
-import { PinnedPlacer } from "../data/index.ts";
 import { book, type Placed } from "./place.ts";
 
 /** Subtracted from the task count of a previously chosen node, so that it wins ties. It exceeds any real count. */

@@ -17,7 +17,7 @@ import { maxOf } from "../../../base/collections/list.ts";
 import { hasUnknownState, isLocalVolume, mountsOf, stateLostByMove, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { RebalancePlan } from "../../types.ts";
-import { stays } from "../data/index.ts";
+import { stays } from "../data/planning.ts";
 import { neverRestarts } from "../orchestrator/moves/failover.ts";
 import { isDesiredRunning, isDrained, isToMove, stateOf } from "../tasks.ts";
 import { type NodeInfo, NodeSet } from "./nodes.ts";

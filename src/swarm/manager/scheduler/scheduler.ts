@@ -10,15 +10,8 @@ import { nodeNameOf, stoppedText } from "../../status/names.ts";
 import { isStateful } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
-import {
-  assignWithData,
-  DataScheduling,
-  followsDataTo,
-  isPlacedByPins,
-  moveWarning,
-  type PinnedPlacement,
-  volumeHoldOn,
-} from "../data/index.ts";
+import { assignWithData, DataScheduling, isPlacedByPins, type PinnedPlacement, volumeHoldOn } from "../data/index.ts";
+import { followsDataTo, moveWarning } from "../data/planning.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isDesiredRunning, isInvalid, isOnNode } from "../tasks.ts";
 import { FilterPipeline } from "./filters.ts";

@@ -18,16 +18,14 @@ import type { MoveNodes } from "../../../volumes/move-status.ts";
 import type { NestedVolumeView } from "../../../volumes/move-views.ts";
 import type { TaskCheck } from "../../../calls/check-calls.ts";
 import { storageName } from "../../../volumes/storage.ts";
+import { canCheck } from "../../orchestrator/fetching/fetch-rules.ts";
 import { stays } from "../pins/pinned.ts";
 import { allPins } from "../pins/records.ts";
 import { checkBeforeCopy } from "../pins/start-checks.ts";
-import { isDesiredRunning, isLost } from "../../tasks.ts";
+import { isDesiredRunning } from "../../tasks.ts";
 import { isJobTask, isReinstate, usersOf } from "./record.ts";
 import { checkCalls, missingFilesCall } from "../../../calls/check-calls.ts";
 import type { NodeCaller } from "../../../calls/node-call.ts";
-
-export const canCheck = (node: Node | undefined): node is Node =>
-  node !== undefined && !isLost(node) && hasFeature(node, "move-checks");
 
 const slotName = ({ serviceAnnotations, slot, jobIteration }: Task): string =>
   jobIteration ? `job ${serviceAnnotations?.name}` : `${serviceAnnotations?.name}.${slot}`;

@@ -12,18 +12,15 @@ import { isHeldPin } from "../moves/access-site.ts";
 import { admitWriter, editWriters } from "../writers/admission.ts";
 import { replicasOf, slotModels } from "../writers/programs.ts";
 import { endSingleReplica, hasWrittenData } from "../writers/replicas.ts";
-import { inheritPin, rememberPin } from "./commands.ts";
 import { changedReaders } from "./groups.ts";
 import { recordHostnames } from "./host-names.ts";
-import { gainsPin, pinsAfterUpdate } from "./in-place.ts";
+import { gainsPin, storeWithPins } from "./in-place.ts";
 import { adoptEarlierPins, passOnPins } from "./inheritance.ts";
 import { modelTask, plainVolumes, stays, staysByDefault, staysByRequest } from "./pinned.ts";
-import { confirmsPins, pinnedSources, pinsOfName, placeOfPin, placeOfTask } from "./pins.ts";
+import { confirmsPins, pinnedSources, pinsOfName, placeOfPin, placeOfTask, MAX_LEFTOVER_PINS } from "./pins.ts";
 import { allPins, hasPinRecords, pinRecordOf, writePins } from "./records.ts";
+import { inheritPin, rememberPin } from "./remembered.ts";
 import { renewStartChecks } from "./start-checks.ts";
-
-/** Limits the pins that outlast their services. */
-export const MAX_LEFTOVER_PINS = 5_000;
 
 export function storeNewService(tx: Transaction, service: Service, wall: number): void {
   const stored = tx.create("service", { ...service, ...inheritPin(tx, service) });
@@ -36,18 +33,14 @@ export function storeNewService(tx: Transaction, service: Service, wall: number)
 
 /** Stores a changed service. A task that was about to start away from a new pin is replaced. */
 export function writeService(tx: Transaction, before: Service, after: Service, wall: number): void {
-  storeWithPins(tx, before, after, wall);
+  storeWithChecks(tx, before, after, wall);
   if ([before, after].every((service) => pinnedSources(modelTask(service)).length === 0)) return;
   updateReaders(tx, wall);
   admitInRequest(tx, tx.get("service", after.id) ?? after, wall);
 }
 
-function storeWithPins(tx: Transaction, before: Service, after: Service, wall: number): void {
-  tx.update("service", after);
-  if (!stays(before) && !stays(after) && !isScaledToZero(before)) return;
-  if (nameOf(before) !== nameOf(after))
-    editWriters(tx, nameOf(before), (writer) => ({ ...writer, serviceName: nameOf(after) }));
-  writePins(tx, pinsAfterUpdate(tx, before, after));
+function storeWithChecks(tx: Transaction, before: Service, after: Service, wall: number): void {
+  storeWithPins(tx, before, after);
   // A waiting task that is about to be scaled away keeps its check, or it would start just before it is removed.
   const keepsChecks = (service: Service) => stays(service) || isScaledToZero(service);
   const isNew = gainsPin(before, after, tx);
@@ -59,7 +52,7 @@ function storeWithPins(tx: Transaction, before: Service, after: Service, wall: n
 function updateReaders(tx: Transaction, wall: number): void {
   for (const { id, readsPinnedVolume } of hasPinRecords(tx) ? changedReaders(tx.all("service"), tx) : []) {
     const before = tx.get("service", id);
-    if (before) storeWithPins(tx, before, { ...before, readsPinnedVolume }, wall);
+    if (before) storeWithChecks(tx, before, { ...before, readsPinnedVolume }, wall);
   }
 }
 
@@ -118,7 +111,7 @@ export function recordVolumesWithOptions(tx: Transaction, id: string, volumes: r
     );
     editWriters(tx, nameOf(before), (writer, { source }) => (sources.has(source) ? [] : writer));
   }
-  storeWithPins(tx, before, after, wall);
+  storeWithChecks(tx, before, after, wall);
   updateReaders(tx, wall);
 }
 

@@ -15,10 +15,13 @@ import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { stays } from "./pinned.ts";
 import { pinnedSources } from "./pins.ts";
 import { isDesiredRunning, isJob, hasStarted } from "../../tasks.ts";
-import type { OrchestratorInputs } from "../../orchestrator/inputs.ts";
 import { allPins } from "./records.ts";
 
-export type PinInputs = Pick<OrchestratorInputs, "service" | "node" | "pins">;
+export interface PinInputs {
+  readonly service: Service;
+  readonly node: (id: string) => Node | undefined;
+  readonly pins: () => readonly VolumePin[];
+}
 
 export const pinInputs = (service: Service, view: Reader): PinInputs => ({
   service,

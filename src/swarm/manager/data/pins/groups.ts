@@ -8,7 +8,7 @@ import { servicesNamedBy } from "../../../specs/start-order.ts";
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { type TaskStorage, isBindPath } from "../../../volumes/storage.ts";
-import { claimsOf } from "../writers/programs.ts";
+import { writeClaimsOf } from "../writers/programs.ts";
 import { canBePinned, coveredStorage, modelTask, plainVolumes, writesPlainVolume } from "./pinned.ts";
 import { pinRecordOf } from "./records.ts";
 
@@ -52,7 +52,7 @@ export function changedReaders(services: readonly Service[], view: Reader): Serv
   const writers = Map.groupBy(
     services
       .filter(canBePinned)
-      .flatMap((service) => claimsOf(modelTask(service)).map(({ source }) => ({ source, service }))),
+      .flatMap((service) => writeClaimsOf(modelTask(service)).map(({ source }) => ({ source, service }))),
     ({ source }) => source,
   );
   const isPinned = ({ source }: TaskStorage) =>

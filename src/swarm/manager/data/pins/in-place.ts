@@ -1,18 +1,20 @@
-/** The pins that a service gets without a new task: when it is pinned, renamed, or mounts a directory under a new name. This module is pure. */
+/** The pins that a service gets without a new task: when it is pinned, renamed, or mounts a directory under a new name. */
 import { create } from "@bufbuild/protobuf";
 import { type Service, type VolumePin, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { sameList } from "../../../../base/collections/list.ts";
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
+import type { Transaction } from "../../../store/transaction.ts";
 import { hasSameHostPath, pinnableStorageOf } from "../../../volumes/storage.ts";
-import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../../tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { lastServed } from "../placement/predecessor.ts";
-import { stays, staysByDefault, staysByRequest } from "./pinned.ts";
+import { editWriters } from "../writers/admission.ts";
+import { stays, staysByDefault, staysByRequest, modelTask, pinnedBy } from "./pinned.ts";
 import { boundBy, placeOfPin, renamedPins, storedPins, withPins } from "./pins.ts";
-import { hasPinRecords } from "./records.ts";
+import { hasPinRecords, writePins } from "./records.ts";
 
 /** Pins each of the service's slots where it serves. A slot that has never run is pinned where it is starting. */
 export function withSlotsPinned(pins: readonly VolumePin[], service: Service, view: Reader): readonly VolumePin[] {
@@ -47,8 +49,8 @@ function withRenamedDirectories(
   for (const pin of pins) {
     if (pin.serviceName !== nameOf(after) || pin.provisional || isHeldPin(pin)) continue;
     const { slot, nodeId, hostname, checkId } = pin;
-    const next = nextTaskOf(after, slot);
-    const old = pinnableStorageOf(nextTaskOf(before, slot)).find(({ source }) => source === pin.source);
+    const next = { ...modelTask(after), slot };
+    const old = pinnableStorageOf({ ...modelTask(before), slot }).find(({ source }) => source === pin.source);
     const source = old && pinnableStorageOf(next).find((storage) => hasSameHostPath(old, storage))?.source;
     const isOfOtherReplica = (other: VolumePin) => other.serviceName === pin.serviceName && other.slot !== slot;
     const bound = boundBy(result, pin.serviceName, next).flat();
@@ -84,4 +86,14 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
   const places = new Set(pins.map(placeOfPin));
   const added = pinned.slice(pins.length).filter((pin) => places.has(placeOfPin(pin)));
   return withRenamedDirectories([...pins, ...added], before, after, view);
+}
+
+/** Stores a changed service, and lets its pins and its entries as a writer follow. */
+export function storeWithPins(tx: Transaction, before: Service, after: Service): void {
+  tx.update("service", after);
+  if (before.spec === after.spec && sameList(pinnedBy(before), pinnedBy(after))) return;
+  if (!stays(before) && !stays(after)) return;
+  const serviceName = nameOf(after);
+  if (nameOf(before) !== serviceName) editWriters(tx, nameOf(before), (writer) => ({ ...writer, serviceName }));
+  writePins(tx, pinsAfterUpdate(tx, before, after));
 }

@@ -183,3 +183,6 @@ export function renamedPins(pins: readonly VolumePin[], before: Service, after: 
     .filter((pin) => pin.serviceName !== name)
     .map((pin) => (pin.serviceName === oldName ? { ...pin, serviceName: name } : pin));
 }
+
+/** Limits the pins that outlast their services. */
+export const MAX_LEFTOVER_PINS = 5_000;

@@ -34,7 +34,7 @@ import { nodeNameOf, nameOf } from "../../../status/names.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch, volumesWithOptions } from "./first-pin.ts";
 import type { VolumeSearches } from "./volume-searches.ts";
-import { storedPins, allows, withPins, excludesNode } from "../pins/pins.ts";
+import { storedPins, allows, withPins, excludesNode, pinnedSources } from "../pins/pins.ts";
 import { pinWaitText } from "./wait-texts.ts";
 
 export interface PinnedPlacement extends Placed {
@@ -214,7 +214,20 @@ export class PinnedPlacer {
   #placeForGroup(service: Service, task: Task, binding: Binding, all: NodeInfo[], now: number, among: NodeInfo[]) {
     const constraints = [service, ...binding.followers].flatMap(({ spec }) => constraintsOf(spec?.task) ?? []);
     const common = binding.followers.length > 0 ? among.filter(({ node }) => meets(node, constraints)) : [];
-    return this.#place(service, task, binding, all, now, common.length > 0 ? common : among);
+    const allowed = common.length > 0 ? common : among;
+    // A node refuses the name of a volume that has moved away from it.
+    const names = pinnedSources(binding.model);
+    const usable = allowed.filter(
+      ({ node }) => !node.volumeCopies.some((copy) => copy.tombstone && names.includes(copy.name)),
+    );
+    return this.#place(
+      service,
+      task,
+      binding,
+      all,
+      now,
+      binding.bound.length === 0 && usable.length > 0 ? usable : allowed,
+    );
   }
 
   #place(service: Service, task: Task, { bound }: Binding, all: NodeInfo[], now: number, among: NodeInfo[]): Placed {

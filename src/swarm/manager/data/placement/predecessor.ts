@@ -7,10 +7,9 @@ import { type Predecessor, PredecessorSchema, type Task } from "#proto/docker/sw
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../store/memory.ts";
 import { isBindPath, nodeStorageOf, storageName } from "../../../volumes/storage.ts";
-import { byAge } from "../../orchestrator/tasks/task.ts";
 import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { type Placement, placeTasks } from "../../scheduler/place.ts";
-import { hasStarted, isDesiredRunning, stateOf, wasRunning } from "../../tasks.ts";
+import { hasStarted, isDesiredRunning, stateOf, wasRunning, byAge } from "../../tasks.ts";
 import { allPins } from "../pins/records.ts";
 
 const writtenSources = (task: Task): string[] =>

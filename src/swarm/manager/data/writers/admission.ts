@@ -27,7 +27,7 @@ import { excludesNode, pinnedSources, pinsOfName } from "../pins/pins.ts";
 import { pinRecordOf, writePinRecord } from "../pins/records.ts";
 import {
   type WriteClaim,
-  claimsOf,
+  writeClaimsOf,
   hasProgram,
   hasSameVariables,
   pinnedClaimsOf,
@@ -103,7 +103,7 @@ function rivalsOf(service: Service, claim: WriteClaim, view: Reader): Rival[] {
 const mayWriteUnlisted = (service: Service, source: string): boolean =>
   (canBePinned(service) || isGlobal(service)) &&
   !service.volumesWithOptions.includes(source) &&
-  slotModels(service).some((task) => claimsOf(task).some((claim) => claim.source === source));
+  slotModels(service).some((task) => writeClaimsOf(task).some((claim) => claim.source === source));
 
 function isSameFile(service: Service, { service: other, entry }: Rival, requestedAt: number | undefined): boolean {
   if (arePeers(service, other)) return true;

@@ -39,7 +39,7 @@ export interface WriteClaim {
   readonly program: string;
 }
 
-export const claimsOf = memoize((task: Task): WriteClaim[] =>
+export const writeClaimsOf = memoize((task: Task): WriteClaim[] =>
   writtenStorage(task).map((storage) => ({
     source: storage.source,
     program: hash("sha256", commandKey(task) + mountKey(storage), "base64url"),
@@ -49,15 +49,15 @@ export const claimsOf = memoize((task: Task): WriteClaim[] =>
 /** The claims on storage that the service's pin covers. */
 export function pinnedClaimsOf(task: Task, service: Service): WriteClaim[] {
   const covered = coveredStorage(task, service);
-  return claimsOf(task).filter((claim) => covered.some(({ source }) => source === claim.source));
+  return writeClaimsOf(task).filter((claim) => covered.some(({ source }) => source === claim.source));
 }
 
 export const hasProgram = (task: Task, program: string): boolean =>
-  claimsOf(task).some((claim) => claim.program === program);
+  writeClaimsOf(task).some((claim) => claim.program === program);
 
 /** Returns a source that both tasks write to with the same program. */
 export const commonStorage = (task: Task, other: Task): string | undefined =>
-  claimsOf(task).find(({ program }) => hasProgram(other, program))?.source;
+  writeClaimsOf(task).find(({ program }) => hasProgram(other, program))?.source;
 
 /**
  * Recognizes a removed service under another name; "" if the task does not write to `source`. The environment counts only

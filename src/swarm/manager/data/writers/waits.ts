@@ -9,7 +9,7 @@ import { allowsMultipleWriters, canBePinned } from "../pins/pinned.ts";
 import { pinsOfName } from "../pins/pins.ts";
 import { pinRecordOf } from "../pins/records.ts";
 import { admission, isWriting } from "./admission.ts";
-import { claimsOf, hasProgram, pinnedClaimsOf } from "./programs.ts";
+import { writeClaimsOf, hasProgram, pinnedClaimsOf } from "./programs.ts";
 
 export const MULTIPLE_WRITERS_ADVICE = "If several writers are safe, set the label skein.placement.writers=multiple";
 
@@ -70,7 +70,7 @@ export function writerWaitOn(nodeId: string, task: Task, service: Service, view:
 
 /** Warns if another task on the node writes to the same storage with the same program. Returns "" if none does. */
 export function secondWriterWarning(task: Task, service: Service, nodeId: string, view: Reader): string {
-  if (claimsOf(task).length === 0 || allowsMultipleWriters(service) || !canBePinned(service)) return "";
+  if (writeClaimsOf(task).length === 0 || allowsMultipleWriters(service) || !canBePinned(service)) return "";
   for (const other of view.tasksOfNode(nodeId)) {
     if (!isOnNode(other) || !isDesiredRunning(other)) continue;
     if (other.serviceId === task.serviceId && other.slot === task.slot) continue;

@@ -10,18 +10,18 @@ import { allows, pinsOfName, sharesVolumesWithReplicas } from "../pins/pins.ts";
 import { allPins, hasPinRecords } from "../pins/records.ts";
 import { bindingOf } from "../placement/binding.ts";
 import { areApart, isWriting } from "./admission.ts";
-import { claimsOf, replicasOf, writtenStorage } from "./programs.ts";
+import { writeClaimsOf, replicasOf, writtenStorage } from "./programs.ts";
 import { furtherReplicaWait, separatesReplicas } from "./replicas.ts";
 import { undeclaredOverlap, writerWait } from "./waits.ts";
 
 /** The writers that the service's tasks will not wait for, each with the storage that it writes to. */
 function secondWriters(service: Service, view: Reader): string[] {
   const first = modelTask(service);
-  if (isScaledToZero(service) || claimsOf(first).length === 0 || !canBePinned(service)) return [];
+  if (isScaledToZero(service) || writeClaimsOf(first).length === 0 || !canBePinned(service)) return [];
   const others = view.all("service").flatMap((other) => {
     if (other.id === service.id || !(canBePinned(other) || isGlobal(other))) return [];
     const source = undeclaredOverlap(first, service, modelTask(other), other);
-    const claim = claimsOf(first).find((own) => own.source === source);
+    const claim = writeClaimsOf(first).find((own) => own.source === source);
     if (!claim || !isWriting(other, claim.program, view) || areApart(service, other, claim.source, view)) return [];
     return writerWait(modelTask(other), other, view)
       ? []

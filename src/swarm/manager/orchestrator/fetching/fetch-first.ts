@@ -12,9 +12,9 @@ import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { hasDiskPressure } from "../../../status/conditions.ts";
 import { nodeNameOf } from "../../../status/names.ts";
-import { asPredecessor, canCheck, followsDataTo } from "../../data/index.ts";
+import { asPredecessor, followsDataTo } from "../../data/planning.ts";
 import type { Forecast, PlacementRefusal, PlannedReplacement } from "../../scheduler/forecast.ts";
-import { isDesiredRunning, isLost, isReconnecting, isRefused, stateOf } from "../../tasks.ts";
+import { isDesiredRunning, isLost, isReconnecting, isRefused, stateOf, createdAt } from "../../tasks.ts";
 import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
 import { type Admission, admitReplacements } from "../slots/budget.ts";
 import { handoverOf } from "../slots/causes.ts";
@@ -22,9 +22,8 @@ import { isOccupied, type OccupiedSlot, type Slot, type WaitReason } from "../sl
 import { type SlotStep, slotSteps } from "../slots/steps.ts";
 import { asShutDown } from "../slots/stops.ts";
 import { nextTask } from "../tasks/next-task.ts";
-import { createdAt } from "../tasks/task.ts";
 import type { UpdateRun } from "../updates/update-run.ts";
-import { byDigest, canPrefetch, checkKey, fetchesFirst, runsImageOf } from "./fetch-rules.ts";
+import { byDigest, canPrefetch, checkKey, fetchesFirst, runsImageOf, canCheck } from "./fetch-rules.ts";
 import type { FetchResult, ImageRequest } from "./image-fetches.ts";
 import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./room.ts";
 

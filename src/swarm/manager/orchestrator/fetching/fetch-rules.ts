@@ -8,7 +8,7 @@ import { labelValue } from "../../../../base/labels/values.ts";
 import { hasFeature } from "../../../specs/features.ts";
 import { containerOf, isImmutable } from "../../../specs/image-pin.ts";
 import type { Reader } from "../../../store/memory.ts";
-import { isDrained, isJob, isOnNode, stateOf } from "../../tasks.ts";
+import { isDrained, isJob, isOnNode, stateOf, isLost } from "../../tasks.ts";
 import { getsNewTask } from "../slots/eligibility.ts";
 import { nextTaskOf } from "../tasks/task.ts";
 import { isUpdateUnderWay } from "../updates/update-status.ts";
@@ -73,3 +73,6 @@ export function possibleReplacements(nodeId: string, view: Reader): Task[] {
       .map((task) => ({ ...task, nodeId }));
   });
 }
+
+export const canCheck = (node: Node | undefined): node is Node =>
+  node !== undefined && !isLost(node) && hasFeature(node, "move-checks");

@@ -16,10 +16,10 @@ import {
   isReconnecting,
   isRefused,
   stateOf,
+  createdAt,
 } from "../../tasks.ts";
 import { neverRestarts } from "./failover.ts";
 import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
-import { createdAt } from "../tasks/task.ts";
 import { labelValue } from "../../../../base/labels/values.ts";
 
 /** How often a wait that depends on other services is checked. */

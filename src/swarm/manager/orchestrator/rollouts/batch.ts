@@ -6,6 +6,7 @@ import type { Rollout, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import { isStateful } from "../../../volumes/storage.ts";
+import { dataWait } from "../../data/planning.ts";
 import { isDesiredRunning, isGlobal, isLost, isOver, isRefused, stateOf } from "../../tasks.ts";
 import { hasWorkedFor, type OrchestratorInputs } from "../inputs.ts";
 import { mayStillRun } from "../moves/failover.ts";
@@ -14,7 +15,6 @@ import { getsNewTask } from "../slots/eligibility.ts";
 import { isOccupied, type OccupiedSlot, type Slot, taskOf } from "../slots/slot.ts";
 import { keepsCrashingWithin } from "../tasks/crashes.ts";
 import { isOfVersion } from "../tasks/task.ts";
-import { dataWait } from "../../data/index.ts";
 import { isOnTrial, trialMs } from "./record.ts";
 
 /** How long a stateless start-first predecessor keeps running beside a successor that is on trial. */

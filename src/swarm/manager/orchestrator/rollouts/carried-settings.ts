@@ -8,7 +8,7 @@ import { publishLabels, publishProblem } from "../../../../base/net/publish-labe
 import { isPolicyLabel } from "../../../../base/policy/labels.ts";
 import { hasPolicyLabels } from "../../../policy/specs.ts";
 import { publishedPortSpec } from "../../../specs/published-ports.ts";
-import { hasPinLabel } from "../../data/index.ts";
+import { hasPinLabel } from "../../data/planning.ts";
 
 /** The ports of `reopened` do not count as closed. */
 export const withCarriedSettings = (target: ServiceSpec, skipped: ServiceSpec | undefined, reopened: ServiceSpec) =>

@@ -13,7 +13,7 @@ import { publishLabels } from "../../../../base/net/publish-labels.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { prerequisitesOf } from "../../../specs/start-order.ts";
 import { withTargetPortsOf } from "../../allocator/plan.ts";
-import { constraintsWithData, isReleasedForUpdate, stays } from "../../data/index.ts";
+import { constraintsWithData, isReleasedForUpdate, stays } from "../../data/planning.ts";
 import { dependenciesOf } from "../../dispatcher/assignments.ts";
 import { isDesiredRunning, isGlobal, isJob, isOnNode, stateOf, runTimeMs, wasRunning } from "../../tasks.ts";
 import { isOutdated, isToLeaveNode, updateObstacle } from "../slots/causes.ts";

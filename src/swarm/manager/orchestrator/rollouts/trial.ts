@@ -2,11 +2,10 @@
 import type { Rollout, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { timestampMs } from "../../defaults.ts";
-import { isDesiredRunning, stateOf } from "../../tasks.ts";
+import { isDesiredRunning, stateOf, createdAt } from "../../tasks.ts";
 import { hasWorkedFor, type OrchestratorInputs, stateSince } from "../inputs.ts";
 import { isOutdated, isUp } from "../slots/causes.ts";
 import type { Slot } from "../slots/slot.ts";
-import { createdAt } from "../tasks/task.ts";
 import { isRolledBack, isUpdateUnderWay } from "../updates/update-status.ts";
 import { isInBatch } from "./batch.ts";
 import { passed, trialMs } from "./record.ts";

@@ -6,7 +6,7 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../volumes/storage.ts";
-import { dataWait, needsSingleWriter } from "../../data/index.ts";
+import { dataWait, needsSingleWriter } from "../../data/planning.ts";
 import { hasBegunMove, isDesiredRunning, isDrained, isGlobal, isLost, isOver, isToMove, stateOf } from "../../tasks.ts";
 import { getsNewTask } from "./eligibility.ts";
 import { mayStillRun, neverRestarts } from "../moves/failover.ts";

@@ -4,10 +4,10 @@
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf } from "../../tasks.ts";
+import { cannotFollowData } from "../../data/planning.ts";
+import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf, byAge } from "../../tasks.ts";
 import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
 import { standingInDrain } from "../moves/drain.ts";
-import { cannotFollowData } from "../../data/index.ts";
 import { isFailingOver, isInReturnWindow, neverRestarts } from "../moves/failover.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { reasonToCancelMove } from "../moves/move-cancellation.ts";
@@ -15,7 +15,7 @@ import { hasExitedByItself, shouldRestart } from "../tasks/restarts.ts";
 import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskStop, TaskWait, VacantSlot } from "./slot.ts";
 import { decideStart } from "./starts.ts";
 import { nodeReturnedStop, type OwnStop, ownStop, surplusStops } from "./stops.ts";
-import { byAge, isOfVersion, lastHolder } from "../tasks/task.ts";
+import { isOfVersion, lastHolder } from "../tasks/task.ts";
 import { isRollingBack, isUpdatePaused } from "../updates/update-status.ts";
 import { isOneOff } from "../../../specs/one-off.ts";
 

@@ -1,6 +1,6 @@
 /** Which slots a service has: one for each replica, or one on each eligible node. This module is pure. */
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { precedingSlots, stays } from "../../data/index.ts";
+import { precedingSlots, stays } from "../../data/planning.ts";
 import { stateOf } from "../../tasks.ts";
 import { isOutdated, isUp } from "./causes.ts";
 import { getsNewTask } from "./eligibility.ts";

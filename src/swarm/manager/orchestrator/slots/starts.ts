@@ -5,12 +5,20 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isStateful } from "../../../volumes/storage.ts";
 import { timestampMs } from "../../defaults.ts";
-import { hasBegunMove, isDesiredRunning, isDrained, isInvalid, isLost, isToMove } from "../../tasks.ts";
+import {
+  hasBegunMove,
+  isDesiredRunning,
+  isDrained,
+  isInvalid,
+  isLost,
+  isToMove,
+  byAge,
+  createdAt,
+} from "../../tasks.ts";
 import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
 import { labelledFailoverDelayMs, mayStillRun } from "../moves/failover.ts";
 import { mayBeKeptTooLate } from "../rollouts/earlier-version.ts";
 import { hasExitedByItself, restartDelayMs } from "../tasks/restarts.ts";
-import { byAge, createdAt } from "../tasks/task.ts";
 import { isOutdated } from "./causes.ts";
 import type { WaitReason } from "./slot.ts";
 

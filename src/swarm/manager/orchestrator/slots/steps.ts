@@ -12,6 +12,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../volumes/storage.ts";
+import { dataWaitText } from "../../data/planning.ts";
 import { isOnNode, isToMove } from "../../tasks.ts";
 import type { Admission } from "./budget.ts";
 import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle, updatesStartFirst } from "./causes.ts";
@@ -31,7 +32,6 @@ import {
   type WaitReason,
 } from "./slot.ts";
 import { handoverStop, turnStops } from "./stops.ts";
-import { dataWaitText } from "../../data/index.ts";
 import { isKeptForTrial } from "../rollouts/earlier-version.ts";
 import { lastHolder } from "../tasks/task.ts";
 

@@ -10,6 +10,7 @@ import { JobRun_State, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Transaction } from "../../../store/transaction.ts";
 import { accessOf, explicitTimeoutMs, LIVE_JOB_TIMED_OUT, stopsVolumeUsers } from "../../../volumes/access.ts";
+import { cannotFollowData } from "../../data/planning.ts";
 import { isOfCurrentRun, recordOf } from "../../jobs/record.ts";
 import { hasBegunMove, isGlobal, isInvalid, isLost, isOnNode, isOver, isRefused, stateOf } from "../../tasks.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
@@ -17,7 +18,6 @@ import { standingInDrain } from "../moves/drain.ts";
 import { awaitsNode, isInReturnWindow, labelledFailoverDelayMs } from "../moves/failover.ts";
 import { overlapsInTrial } from "../rollouts/batch.ts";
 import { isKeptTooLate } from "../rollouts/earlier-version.ts";
-import { cannotFollowData } from "../../data/index.ts";
 import {
   handoverOf,
   hasReached,

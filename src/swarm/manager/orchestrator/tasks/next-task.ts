@@ -6,7 +6,7 @@ import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { RestartsSchema, type Task, type TaskOrigin, TaskOriginSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { asPredecessor } from "../../data/index.ts";
+import { asPredecessor } from "../../data/planning.ts";
 import { timestampMs } from "../../defaults.ts";
 import {
   exitReason,

@@ -24,10 +24,10 @@ import { hasFeature } from "../../../specs/features.ts";
 import { hasPolicyLabels, policyRevision } from "../../../policy/specs.ts";
 import { isStateful } from "../../../volumes/storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
-import { needsSingleWriter } from "../../data/index.ts";
+import { needsSingleWriter } from "../../data/planning.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { isOver, slotOf, stateOf, hasStarted } from "../../tasks.ts";
+import { isOver, slotOf, stateOf, hasStarted, byAge, createdAt } from "../../tasks.ts";
 import { canonicalTaskSpec } from "./canonical-spec.ts";
 import { isUpdateUnderWay, updateConfigOf } from "../updates/update-status.ts";
 import { taskLabelsKey } from "../../../../base/labels/values.ts";
@@ -182,8 +182,6 @@ export function isDirty(service: Service, task: Task, node: Node | undefined): b
 export const isOfVersion = (service: Service, task: Task): boolean =>
   task.specVersion?.index === service.specVersion?.index;
 
-export const createdAt = (task: Task) => timestampMs(task.meta?.createdAt);
-
 /**
  * Backdates `task` to just before `other`. A slot's newest task determines its restarts and its data location, so a
  * task that is only a history entry must not be the newest.
@@ -191,9 +189,6 @@ export const createdAt = (task: Task) => timestampMs(task.meta?.createdAt);
 export function datedBefore(other: Task, task: Task): Task {
   return { ...task, meta: task.meta && { ...task.meta, createdAt: timestampFromMs(Math.floor(createdAt(other)) - 1) } };
 }
-
-/** Oldest first. */
-export const byAge = (a: Task, b: Task) => createdAt(a) - createdAt(b) || (a.id < b.id ? -1 : 1);
 
 /** Groups a service's tasks by slot (by node in global mode), oldest first. */
 export function tasksBySlot(tasks: readonly Task[]): Map<string, Task[]> {

@@ -5,14 +5,15 @@
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
+import { dataWaitText } from "../../data/planning.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
-import { isDesiredRunning, isOver, isRefused, slotOf, stateOf } from "../../tasks.ts";
+import { isDesiredRunning, isOver, isRefused, slotOf, stateOf, createdAt } from "../../tasks.ts";
 import { isOutdated, isUp, updateObstacle } from "../slots/causes.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
 import { hasCompletedAsExpected } from "../tasks/one-shot.ts";
 import { hasExitedByItself } from "../tasks/restarts.ts";
 import { isOccupied, type Slot, taskOf } from "../slots/slot.ts";
-import { createdAt, isOfVersion, lastHolder } from "../tasks/task.ts";
+import { isOfVersion, lastHolder } from "../tasks/task.ts";
 import {
   completed,
   inProgress,
@@ -24,7 +25,6 @@ import {
   updateConfigOf,
   withFailure,
 } from "./update-status.ts";
-import { dataWaitText } from "../../data/index.ts";
 import { rolledBack, skippedVersionWarnings } from "../rollouts/rollback-target.ts";
 import { maxOf } from "../../../../base/collections/list.ts";
 import {
