@@ -108,7 +108,7 @@ function predecessorOf(swarm: Observer, task: Task): Task | undefined {
   return another ? undefined : predecessor;
 }
 
-/** The list under "Without a pin" in `docs/reference/volumes.md`. */
+/** The list under "Staying with a volume" in `docs/reference/volumes.md`. */
 function mayLeave(swarm: Observer, task: Task, predecessor: Task): boolean {
   const { before } = swarm.neighboursOf(task);
   const home = predecessor.nodeId;
@@ -129,7 +129,7 @@ function mayLeave(swarm: Observer, task: Task, predecessor: Task): boolean {
 }
 
 /** Without a pin, a stop-first replacement prefers the node of the task that it replaces, and reports leaving its data. */
-export const slotsFollowTheirData: Invariant = (swarm, fail) =>
+export const unpinnedSlotsPreferTheirNode: Invariant = (swarm, fail) =>
   swarm.onAssignment((task) => {
     const predecessor = isStateful(task) && !swarm.intentOf(task).definition.mode && predecessorOf(swarm, task);
     if (!predecessor || swarm.predatesRestore(predecessor) || swarm.timesOf(predecessor).running >= swarm.decidedSince)

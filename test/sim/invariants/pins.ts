@@ -9,6 +9,7 @@ import {
   isHeldBack,
   isPaused,
   joinsItsReplicas,
+  keepsReplicasApart,
   meetsConstraints,
   mountSourceOf,
 } from "./specs.ts";
@@ -66,6 +67,8 @@ export const newReplicasJoinSharedVolumes: Invariant = (swarm, fail) => {
   swarm.onAssignment((task) => {
     const service = swarm.view.get("service", task.serviceId);
     if (!service || !joinsItsReplicas(task) || !wasPinnedSince(swarm, service, swarm.decidedSince)) return;
+    // The label may have changed while the task waited.
+    if (swarm.recentServices(service.id).some(keepsReplicasApart)) return;
     const { definition } = swarm.intentOf(task);
     if (isGlobal(definition) || (definition.mount !== "volume" && definition.mount !== "shared volume")) return;
     const replicas = earlierPins.filter(

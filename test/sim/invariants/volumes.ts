@@ -19,7 +19,7 @@ function areKeptApart(swarm: Observer, task: Task, token: Token): boolean {
   return excludes(token.task, task.nodeId) || holders.some(({ nodeId }) => excludes(task, nodeId));
 }
 
-export const pinnedSlotsReadTheirToken: Invariant = (swarm, fail) => {
+export const slotsKeepTheirData: Invariant = (swarm, fail) => {
   /** Whether an earlier task of the service may have been pinned to a volume of that name, without leaving a token. */
   const hasUsed = (task: Task, volume: string) =>
     swarm.tasks
