@@ -10,6 +10,8 @@ import { pipeline } from "node:stream";
 import { after, before, test as defineTest, describe } from "node:test";
 import { createServer } from "node:tls";
 import { terminate } from "../../src/base/process/process.ts";
+import { findRoute } from "../../src/console/routes.ts";
+import { stackRoutes } from "../../src/console/stacks/routes.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { writeCertificates } from "../support/certificates.ts";
 import { LabProject } from "../support/compose-project.ts";
@@ -316,11 +318,40 @@ describe("skein deploy", { concurrency: true }, () => {
     const { code, stderr } = await project.tryDeploy("--yes");
     assert.equal(code, 1);
     assert.match(stderr, /single_db.*skein\.replica\.volumes=separate.*skein\.placement\.writers=multiple/);
+    const routes = stackRoutes({ kind: "unix", path: lab.host("manager").socket });
+    const db = { image: "busybox", command: "sleep 9999", volumes: ["data:/data"], deploy: { replicas: 2 } };
+    const body = { file: JSON.stringify({ version: "3.8", services: { db }, volumes: { data: {} } }) };
+    for (const action of ["compare", "deploy"]) {
+      const { route, params } = findRoute(routes, "POST", `/api/stacks/single/${action}`);
+      const request = { params, body, query: new URLSearchParams(), signal: new AbortController().signal };
+      await assert.rejects(async () => route.handle(request as never), /only one replica on volume single_data/);
+    }
     assert.equal(await project.shell("docker stack services --format '{{.Replicas}}' single"), "1/1\n");
     project.write(file({ deploy: { replicas: 2, labels: { "skein.replica.volumes": "separate" } } }));
     await project.deploy("--yes");
     await project.shell("docker exec single_db.1 touch /data/row");
     assert.equal(await project.shell("docker exec single_db.2 ls /data"), "");
+  });
+
+  test("keeps an image's volume in the named one above it, unless Compose has given it its own", async () => {
+    const app = { ...sleeper, image: undefined, build: ".", volumes: ["data:/data"] };
+    const files = (deploy = {}) => ({
+      "compose.yaml": { services: { app: { ...app, deploy } }, volumes: { data: {} } },
+      Dockerfile: "FROM busybox\nVOLUME /data/db",
+    });
+    await using fresh = await LabProject.create(lab, "nested", files());
+    assert.doesNotMatch(await fresh.deploy("--yes"), /nested_app_data/);
+    await fresh.shell("docker exec nested_app.1 touch /data/db/row && docker service update -q --force nested_app");
+    fresh.write(files({ labels: { "skein.placement.stay": "false" } }));
+    await fresh.deploy("--yes");
+    assert.doesNotMatch(await fresh.deploy(), /nested_app_data/);
+    assert.equal(await fresh.shell("docker exec nested_app.1 ls /data/db"), "row\n");
+
+    await using earlier = await LabProject.create(lab, "inner", files());
+    await earlier.shell("docker compose up -d && docker exec inner-app-1 touch /data/db/row");
+    await earlier.leaveCompose();
+    await earlier.deploy("--yes");
+    assert.equal(await earlier.shell("docker exec inner_app.1 ls /data/db"), "row\n");
   });
 
   test("starts a stopped server again, but not a finished script", async () => {

@@ -8,6 +8,7 @@ import { messageOf } from "../../base/errors.ts";
 import { anything, bool, type Decoder, dict, int, list, str, struct } from "../../base/go-json.ts";
 import { type PathSummary, summarizePath } from "../../base/storage/path-summary.ts";
 import { schemaPlugin, schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
+import { heldImageVolumes } from "../../swarm/volumes/image-volumes.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import { readProjectRecord } from "./project-record.ts";
 import { isCommonPath } from "./translate/draft.ts";
@@ -34,7 +35,7 @@ const node = struct({
   Spec: struct({ Availability: str, Role: str, Labels: dict(str) }),
   Status: struct({ Addr: str, State: str }),
 });
-const volume = struct({ Name: str, Driver: str, Options: dict(str), Status: dict(anything) });
+const volume = struct({ Name: str, Driver: str, Options: dict(str), Labels: dict(str), Status: dict(anything) });
 const network = struct({ Name: str, Scope: str, Internal: bool, Labels: dict(str) });
 const config = struct({ Spec: struct({ Name: str, Data: str }) });
 const container = struct({
@@ -159,6 +160,7 @@ export async function surveySwarm(
         copies.some((copy) => copy.hasOptions),
       ]),
     ),
+    imageVolumeHolders: listed.flatMap(({ name, isHolder }) => (isHolder ? name : [])),
     pinnedVolumes,
     adoptedVolumes: new Map(records.map(({ Spec }) => [Spec.Name, Buffer.from(Spec.Data, "base64").toString()])),
     partlyMissingPaths: reports.flatMap(({ missingPaths }) => missingPaths),
@@ -210,10 +212,11 @@ async function surveyNode(target: EngineAddress, nodeId: string, project: Compos
   return {
     containers,
     missingPaths,
-    volumes: Volumes.map(({ Name, Driver, Options, Status }) => ({
+    volumes: Volumes.map(({ Name, Driver, Options, Labels, Status }) => ({
       name: Name,
       nodeId,
       movedTo: Status.movedTo,
+      isHolder: heldImageVolumes(Labels).length > 0,
       hasOptions: Driver !== "local" || Object.keys(Options).length > 0,
     })),
   };

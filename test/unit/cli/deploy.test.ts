@@ -491,7 +491,7 @@ test("an image's volume below a pinned one is derived only if it exists, or if i
 
   assert.ok(!hasOwn());
   assert.ok(!hasOwn(heldBy(HERE)));
-  assert.ok(!hasOwn(deployed(outer), unpinned));
+  assert.ok(!hasOwn({ swarm: { imageVolumeHolders: ["shop_data"] } }, unpinned));
   assert.ok(!hasOwn({ swarm: { pinnedVolumes: ["shop_data"] } }, unpinned));
   assert.ok(!hasOwn({}, unpinned, { writer: { volumes: [volume("data")] } }));
   assert.ok(!hasOwn({}, { deploy: { labels: { "skein.volume.access": "live" } } }));

@@ -318,6 +318,8 @@ test("a client can ask beforehand whether further replicas would wait, also for 
 
   const db = await world.deploy();
   assert.match(wouldWait(db) ?? "", /volumes=separate.*writers=multiple/);
+  const renamed = { id: "", spec: { ...db.spec, annotations: { ...db.spec?.annotations, name: "postgres" } } };
+  assert.match(wouldWait(renamed as Service) ?? "", /only one replica on volume data/);
   await remove(world, db);
   assert.match(wouldWait(db) ?? "", /only one replica on volume data/);
   const again = await world.deploy();
@@ -335,4 +337,11 @@ test("a task is told which of its volumes have a pin, also after unpin", async (
   assert.deepEqual([world.task(db).startCheck, world.task(db).pinnedVolumes], [undefined, ["data"]]);
   const cache = await world.deploy({ name: "cache", labels: UNPINNED, mounts: [volume("cache")] });
   assert.deepEqual(world.task(cache).pinnedVolumes, []);
+});
+
+test("replicas that each have their node get no warning when they lose the label that spread them", async (t) => {
+  const world = await swarm(t);
+  const before = await world.deploy({ replicas: 2, labels: SEPARATE });
+  await world.update(before, (spec) => void delete spec.annotations?.labels["skein.replica.volumes"]);
+  assert.deepEqual(world.control.writerWarnings(before, world.control.service(before.id) as Service), []);
 });

@@ -112,6 +112,8 @@ export interface SwarmSurvey {
   readonly volumeNodes: ReadonlyMap<string, readonly string[]>;
   /** For each volume that a node has listed, whether any node has it with options or with another driver. */
   readonly hasOptions?: ReadonlyMap<string, boolean>;
+  /** The volumes that a node has marked as holding the files of an image's `VOLUME`. */
+  readonly imageVolumeHolders?: readonly string[];
   /** The volumes with a pin, also of removed services. Absent until the managers pin volumes by default. */
   readonly pinnedVolumes?: readonly string[] | undefined;
   /** The anonymous volumes that earlier deploys took over from Compose, keyed by the name of the recording config. */

@@ -31,15 +31,13 @@ export function isInPinnedVolume(target: string, service: ServiceDraft, stack: S
   const type = project.volumes[outer.source]?.driver_opts.type ?? "";
   if (type === "tmpfs" || networkFileSystems.test(type)) return false;
   const name = firstReplicaVolume(mountedSource(outer, stack));
+  // The files stay in the volume after its pin is turned off.
+  if (swarm.imageVolumeHolders?.includes(name)) return true;
   const isPinned = swarm.pinnedVolumes?.includes(name);
   const nodeIds = swarm.volumeNodes.get(name) ?? (isPinned ? [] : allowedNodeIds(service.source, swarm));
   // A task on such a node would get an anonymous volume, and lose it when it is replaced.
   if (swarm.nodes.some(({ id, isOutdated }) => isOutdated && nodeIds.includes(id))) return false;
-  // The files stay in the volume after its pin is turned off.
-  const keepsLayout =
-    !service.source.deploy.mode.startsWith("global") &&
-    service.existing?.TaskTemplate.ContainerSpec.Mounts.some(({ Source }) => firstReplicaVolume(Source) === name);
-  if (isPinned || keepsLayout || isBackupJob(service)) return true;
+  if (isPinned || isBackupJob(service)) return true;
   const sharers = services.filter(({ source }) => source.volumes.some((mount) => mount.source === outer.source));
   return [service, ...sharers].some(staysWithData);
 }

@@ -13,7 +13,7 @@ import { isJob } from "../../tasks.ts";
 import { allowsMultipleWriters, modelTask } from "../pins/pinned.ts";
 import { pinnedSources, precedingSlots } from "../pins/pins.ts";
 import { pinRecordOf } from "../pins/records.ts";
-import { admission, editWriters } from "./admission.ts";
+import { admission, editWriters, listedAs } from "./admission.ts";
 import { pinnedClaimsOf, writtenStorage } from "./programs.ts";
 
 /** Whether the user has said that each replica has its own volumes. */
@@ -36,7 +36,8 @@ export function furtherReplicaWait(task: Task, service: Service, view: Reader): 
   const claim = pinnedClaimsOf(task, service).find((candidate) => {
     if (!hasWrittenData(pinRecordOf(candidate.source, view))) return false;
     const result = admission(service, candidate, view);
-    return !result.waitsFor && result.entry.isSingle;
+    // A service that waits for a writer will take its place.
+    return (result.waitsFor ? listedAs(result.waitsFor, candidate, view) : result.entry)?.isSingle;
   });
   if (!claim || namesVolumesBySlot(service)) return undefined;
   return (

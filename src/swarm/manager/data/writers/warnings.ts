@@ -30,6 +30,8 @@ function secondWriters(service: Service, view: Reader): string[] {
   const last = { ...first, slot: BigInt(replicasOf(service)) };
   const shared = last.slot > 1n && !separatesReplicas(service) && undeclaredOverlap(first, service, last, service);
   if (!shared) return others;
+  const placed = pinsOfName(nameOf(service), view).filter(({ source }) => source === shared);
+  if (new Set(placed.map(({ nodeId }) => nodeId)).size >= replicasOf(service)) return others;
   const { model, bound } = bindingOf(last, service, allPins(view), view);
   const nodes = view
     .all("node")
