@@ -134,7 +134,9 @@ export function checkVolumes({ swarm, checked }: DoctorFacts): CheckOutcome {
       );
     // The default pin leaves out a volume with options, which may still be on one node's disk.
     const isExternal = (source: string) => service.volumesWithOptions.includes(source);
-    const exposed = stays(service) ? [] : [...new Set(tasks.flatMap(localVolumes))].filter((one) => !isExternal(one));
+    const exposed = stays(service)
+      ? []
+      : [...new Set(tasks.flatMap(localVolumes))].filter((storage) => !isExternal(storage));
     const mayMove = exposed.length > 0 && service.spec?.mode.case === "replicated" && canBePinned(service);
     const allowed = mayMove ? nodesMeetingConstraints(service, swarm.nodes).length : 0;
     if (allowed < 2) return moved;

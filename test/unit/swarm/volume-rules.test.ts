@@ -5,13 +5,16 @@ import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { create } from "@bufbuild/protobuf";
 import { type Service, ServiceSchema, VolumePinSchema, VolumeCopySchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { MountSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { volumePerSlot } from "../../../src/cli/deploy/translate/replica-volumes.ts";
 import { recordVolumesWithOptions } from "../../../src/swarm/manager/data/pins/changes.ts";
 import { endDeletedVolume } from "../../../src/swarm/manager/data/pins/deleted-volumes.ts";
 import { pinnedBy } from "../../../src/swarm/manager/data/pins/pinned.ts";
+import { pinnedSources } from "../../../src/swarm/manager/data/pins/pins.ts";
 import { writePins } from "../../../src/swarm/manager/data/pins/records.ts";
+import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
-import { encode } from "../../../src/swarm/store/objects.ts";
+import { encode, versionOf } from "../../../src/swarm/store/objects.ts";
 import {
   bind,
   constrain,
@@ -356,3 +359,36 @@ test("replicas that each have their node get no warning when they lose the label
   await world.update(before, (spec) => void delete spec.annotations?.labels["skein.replica.volumes"]);
   assert.deepEqual(world.control.writerWarnings(before, world.control.service(before.id) as Service), []);
 });
+
+for (const isConstrained of [true, false]) {
+  test(`two databases ${isConstrained ? "with" : "without"} constraints gain one volume in one deploy, and neither is left stopped`, async (t) => {
+    const world = await swarm(t, { fetchImage: async () => {} });
+    const database = (name: string, node: string) =>
+      world.deploy({
+        name,
+        image: name,
+        mounts: [volume(name)],
+        constraints: isConstrained ? [`node.id==${node}`] : [],
+      });
+    const services = [await database("orders", "n1"), await database("users", "n2")];
+    const users = services[1] as Service;
+    for (const { id } of services) {
+      const current = world.control.service(id) as Service;
+      const spec = structuredClone(current.spec as ServiceSpec);
+      containerOf(spec.task)?.mounts.push(create(MountSchema, volume("backups")));
+      await world.control.updateService(id, versionOf(current), spec, false);
+    }
+    await world.run(60_000);
+    assert.deepEqual(runningOn(world, ...services), ["n1", "n2"]);
+    assert.match(
+      errors(world, users),
+      isConstrained ? /its constraints exclude volume backups/ : /no node has them all/,
+    );
+    await world.update(users, label(SEPARATE));
+    await world.run(60_000);
+    assert.deepEqual(
+      world.running(users.id).map((task) => pinnedSources(task)),
+      [["users", "backups"]],
+    );
+  });
+}

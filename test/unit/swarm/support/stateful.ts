@@ -13,6 +13,7 @@ import {
   type RestartPolicySchema,
   UpdateConfig_UpdateOrder,
 } from "#proto/docker/swarmkit/types_pb.js";
+import type { FetchImage } from "../../../../src/swarm/manager/orchestrator/fetching/image-fetches.ts";
 import { versionOf } from "../../../../src/swarm/store/objects.ts";
 import { createWorld, service } from "./world.ts";
 
@@ -46,8 +47,11 @@ export interface Options {
   startFirst?: boolean;
 }
 
-export async function swarm(t: TestContext, { isMigrated = true } = {}) {
-  const world = await createWorld();
+export async function swarm(
+  t: TestContext,
+  { isMigrated = true, fetchImage }: { isMigrated?: boolean; fetchImage?: FetchImage } = {},
+) {
+  const world = await createWorld(undefined, fetchImage);
   t.after(() => world.close());
   for (const id of ["n1", "n2", "n3"]) await world.addNode(id);
   if (isMigrated) await world.run(100);

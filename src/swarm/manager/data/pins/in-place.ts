@@ -3,6 +3,7 @@ import { create } from "@bufbuild/protobuf";
 import { type Service, type VolumePin, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { sameList } from "../../../../base/collections/list.ts";
+import { swarmId } from "../../../../base/id.ts";
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
@@ -12,8 +13,9 @@ import { isDesiredRunning, isJob, isOnNode } from "../../tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { lastServed } from "../placement/predecessor.ts";
 import { editWriters } from "../writers/admission.ts";
+import { groupVolumes } from "./groups.ts";
 import { stays, staysByDefault, staysByRequest, modelTask, pinnedBy } from "./pinned.ts";
-import { boundBy, placeOfPin, renamedPins, storedPins, withPins } from "./pins.ts";
+import { boundBy, placeOfPin, renamedPins, storedPins, withPins, excludesNode, pinnedSources } from "./pins.ts";
 import { hasPinRecords, writePins } from "./records.ts";
 
 /** Pins each of the service's slots where it serves. A slot that has never run is pinned where it is starting. */
@@ -65,13 +67,47 @@ function withRenamedDirectories(
 }
 
 /**
+ * Claims the volumes that an update adds, on the nodes of the slots' other data. Another service that gains one of them in
+ * the same deploy then learns of the conflict before its task is stopped.
+ */
+function withNewVolumes(pins: readonly VolumePin[], service: Service, view: Reader): readonly VolumePin[] {
+  const name = nameOf(service);
+  const slots = Map.groupBy(
+    pins.filter(({ serviceName }) => serviceName === name),
+    ({ slot }) => slot,
+  );
+  const others = new Set(pins.flatMap(({ serviceName, source }) => (serviceName === name ? [] : source)));
+  const placed = view.tasksOfService(service.id).filter(isOnNode);
+  const unused = new Set<VolumePin>();
+  const claims: VolumePin[] = [];
+  for (const [slot, own] of slots) {
+    const next = { ...modelTask(service), slot };
+    const mounted = [next, ...placed.filter((task) => task.slot === slot)].flatMap(pinnedSources);
+    for (const pin of own) if (pin.provisional && !mounted.includes(pin.source)) unused.add(pin);
+    const sources = groupVolumes(next, service).map(({ source }) => source);
+    const home = own.find((pin) => !pin.provisional && !pin.displaced && pinnedSources(next).includes(pin.source));
+    if (!home || isHeldPin(home) || excludesNode(next, home, view)) continue;
+    for (const source of new Set(sources)) {
+      if (others.has(source) || own.some((pin) => pin.source === source)) continue;
+      const { nodeId, hostname } = home;
+      const checkId = claims.find((pin) => pin.source === source && pin.nodeId === nodeId)?.checkId ?? swarmId();
+      claims.push(
+        create(VolumePinSchema, { source, serviceName: name, slot, nodeId, hostname, checkId, provisional: true }),
+      );
+    }
+  }
+  return unused.size + claims.length > 0 ? [...pins.filter((pin) => !unused.has(pin)), ...claims] : pins;
+}
+
+/**
  * Returns the pins after a service update. If the service was just pinned, the slots are pinned to their current nodes
  * in the same transaction, because the update may also replace their tasks.
  */
 export function pinsAfterUpdate(view: Reader, before: Service, after: Service): readonly VolumePin[] {
   const pins = renamedPins(storedPins(view), before, after);
   if (!stays(after)) return pins;
-  if (!gainsPin(before, after, view)) return withRenamedDirectories(pins, before, after, view);
+  if (!gainsPin(before, after, view))
+    return withNewVolumes(withRenamedDirectories(pins, before, after, view), after, view);
   const pinned = withSlotsPinned(pins, after, view);
   if (staysByDefault(after) && after.readsPinnedVolume) {
     // A reader on another node has never seen the data, and joins it with its next task.

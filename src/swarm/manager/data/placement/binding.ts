@@ -45,6 +45,12 @@ function replicasShareNode(service: Service, members: readonly Service[], own: r
   return members.length > 0 && new Set(own.map(({ nodeId }) => nodeId)).size <= 1;
 }
 
+function exclusionWarning(excluded: readonly VolumePin[]): string {
+  const volumes = excluded.filter(({ source }) => !isBindPath(source));
+  const places = new Set(volumes.map((pin) => `volume ${pin.source} of ${pin.serviceName} on ${pin.hostname}`));
+  return places.size > 0 ? `its constraints exclude ${shown([...places])}` : "";
+}
+
 export function bindingOf(task: Task, service: Service, pins: readonly VolumePin[], view: Reader): Binding {
   const name = nameOf(service);
   const storage = coveredStorage(task, service);
@@ -55,15 +61,24 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
   };
   const direct = pinsOn(storage);
   const own = direct.filter(({ serviceName }) => serviceName === name);
-  if (own.some(({ slot }) => slot === task.slot)) {
+  const isExcluded = (pin: VolumePin) => pin.serviceName !== name && excludesNode(task, pin, view);
+  const ofSlot = own.filter(({ slot }) => slot === task.slot);
+  if (ofSlot.length > 0) {
     const model = withMounts(task, mounts, "separate");
-    return { model, bound: boundBy(direct, name, model), followers: [], taken: new Set(), warning: "" };
+    const isApart = (pin: VolumePin) => pin.serviceName !== name && (separatesReplicas(service) || isExcluded(pin));
+    const bound = boundBy(
+      direct.filter((pin) => !isApart(pin)),
+      name,
+      model,
+    );
+    const isNew = ({ source }: VolumePin) => !bound.flat().some((pin) => pin.source === source);
+    const warning = exclusionWarning(direct.filter((pin) => isExcluded(pin) && isNew(pin)));
+    return { model, bound, followers: [], taken: new Set(), warning };
   }
 
   const members = groupMembers(service, view);
   const sharing = replicasShareNode(service, members, own) ? "shared" : "separate";
   const spreads = sharing === "separate" && own.length > 0;
-  const isExcluded = (pin: VolumePin) => pin.serviceName !== name && excludesNode(task, pin, view);
   const isFollowed = (pin: VolumePin) =>
     !isExcluded(pin) && !(spreads && pin.serviceName !== name && pin.slot !== task.slot);
   const model = withMounts(task, mounts, sharing);
@@ -73,9 +88,7 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
   const written = new Set(writtenStorage(model).flatMap(({ source, isLocalVolume }) => (isLocalVolume ? source : [])));
   const others = separatesReplicas(service) ? own.filter(({ source }) => written.has(source)) : [];
   const taken = new Set(others.map(({ nodeId }) => nodeId));
-  const apart = own.length + bound.length > 0 ? [] : direct.filter((pin) => !isBindPath(pin.source) && isExcluded(pin));
-  const places = new Set(apart.map((pin) => `volume ${pin.source} of ${pin.serviceName} on ${pin.hostname}`));
-  const warning = places.size > 0 ? `its constraints exclude ${shown([...places])}` : "";
+  const warning = own.length + bound.length > 0 ? "" : exclusionWarning(direct.filter(isExcluded));
   if (bound.length > 0 || spreads || members.length === 0) return { model, bound, followers: [], taken, warning };
 
   const shared = members.flatMap((member) => groupVolumes({ ...modelTask(member), slot: task.slot }, member));

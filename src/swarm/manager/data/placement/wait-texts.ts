@@ -46,5 +46,8 @@ export function pinWaitText(
   const moving = bound.flat().findLast(({ nodeId, source }) => nodeId !== staying?.nodeId && !isBindPath(source));
   if (allowed.length > 0 || bound.length < 2 || !staying || !moving) return waiting;
   const move = `skein service move ${moving.serviceName}.${moving.slot} ${shellWord(staying.hostname)}`;
-  return `${waiting}: no node has them all. To bring them together, run '${move}'`;
+  return (
+    `${waiting}: no node has them all. To bring them together, run '${move}'. ` +
+    "To give this service its own volume instead, set the label skein.replica.volumes=separate"
+  );
 }
