@@ -175,6 +175,7 @@ test("a one-off has its service's data and identity, but neither waits as a twin
     { ...spec, endpoint: { ports: [{ targetPort: 80, publishMode: PortConfig_PublishMode.HOST }] } },
     labels,
   );
+  await world.run(5_000);
   const [task] = world.running((await world.oneOff(db)).id);
   assert.ok(task);
   assert.deepEqual(

@@ -42,12 +42,15 @@ export function pinWaitText(
   const [advice] = bound.flat().flatMap((pin) => adviceFor(pin, known, view) ?? []);
   if (advice) return `${waiting}; ${advice}`;
   if (allowed.some(({ node }) => !isInvalid(node))) return `${waiting}: ${explanation}`;
-  const [staying] = bound[0] ?? [];
-  const moving = bound.flat().findLast(({ nodeId, source }) => nodeId !== staying?.nodeId && !isBindPath(source));
-  if (allowed.length > 0 || bound.length < 2 || !staying || !moving) return waiting;
-  const move = `skein service move ${moving.serviceName}.${moving.slot} ${shellWord(staying.hostname)}`;
+  const moving = bound
+    .flat()
+    .findLast(({ serviceName, source }) => !isBindPath(source) && view.byName("service", serviceName));
+  const staying = bound.flat().find(({ nodeId }) => nodeId !== moving?.nodeId);
+  if (allowed.length > 0 || bound.length < 2 || !staying) return waiting;
+  const move = `skein service move ${moving?.serviceName}.${moving?.slot} ${shellWord(staying.hostname)}`;
+  const together = moving ? `To bring them together, run '${move}'. ` : "";
   return (
-    `${waiting}: no node has them all. To bring them together, run '${move}'. ` +
+    `${waiting}: no node has them all. ${together}` +
     "To give this service its own volume instead, set the label skein.replica.volumes=separate"
   );
 }
