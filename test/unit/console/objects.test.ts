@@ -129,7 +129,7 @@ const actions = [
   ["/api/images/a%2Fb:1/remove", {}, "image remove"],
   ["/api/stacks/shop/remove", {}, "stack remove"],
   ["/api/services/db/move", { slot: 1, node: "a&verify=b" }, "service move"],
-  ["/api/services/db/move", { slot: 2, unpinned: true, discardNested: true }, "service move"],
+  ["/api/services/db/move", { slot: 2, discardNested: true }, "service move"],
   ["/api/services/db/pin", {}, "service pin"],
   ["/api/services/db/unpin", {}, "service unpin"],
   ["/api/old-copies/m1/data/remove", { node: "a&b" }, "volume remove-old-copy"],
@@ -152,7 +152,7 @@ test("every action needs the admin role, and is audited with the user but withou
   }
   assert.ok(writes.includes("DELETE /images/a%2Fb%3A1"));
   assert.ok(writes.includes("POST /skein/v1/services/db/move?slot=1&node=a%26verify%3Db&maxDowntime=&verify="));
-  assert.ok(writes.some((write) => /slot=2.*&unpinned=1&discardNested=1$/.test(write)));
+  assert.ok(writes.some((write) => /slot=2.*&discardNested=1$/.test(write)));
   assert.ok(writes.includes("DELETE /skein/v1/old-copies/m1/data?node=a%26b"));
   assert.ok(writes.includes("POST /skein/v1/old-copies/m1/restore?node=a&task=db.2"));
   assert.ok(!writes.some((write) => write.includes("force")));
