@@ -22,6 +22,16 @@ const restoredWithLostNodes = (wait: number): Scenario => ({
 });
 
 export const regressions: Record<string, Scenario> = {
+  "a writer that was replaced waits although its task is still stopping": {
+    seed: 202910,
+    stack: { a: { mount: "shared volume" }, b: { mount: "shared volume", twin: true } },
+    historyLimit: 1,
+    steps: [
+      { do: "scale", service: "b", replicas: 0 },
+      { do: "scale", service: "a", replicas: 0, wait: 0.05 },
+      { do: "deploy" },
+    ],
+  },
   "the old stack file brings no second writer back just after a rename": {
     seed: 1,
     stack: { a: { mount: "volume" } },

@@ -128,7 +128,7 @@ export function admission(service: Service, claim: WriteClaim, view: Reader, req
   const isDeclared = only && (allowsMultipleWriters(service) || allowsMultipleWriters(only.service));
   // It was pinned while it ran.
   const writesAlready = placedTasks(service, claim.program, view).some(
-    (task) => hasStarted(task) && !task.status?.held,
+    (task) => isDesiredRunning(task) && hasStarted(task) && !task.status?.held,
   );
   if (only && !isDeclared && !writesAlready) return { waitsFor: only.service };
   const joined = companion?.entry ?? writing.find(({ entry }) => entry)?.entry;
