@@ -10,7 +10,8 @@ export function takePidfile(path: string): Disposable {
   const lock = lockFile(path);
   if (!lock) throw conflict(`another skeind (pid ${holderOf(path) || "unknown"}) is running with ${path}`);
   chmodSync(path, 0o644);
-  lock.write(`${process.pid}\n`);
+  // Scripts may split the file at the space, as its released format allows.
+  lock.write(`${process.pid} \n`);
   return {
     [Symbol.dispose]() {
       rmSync(path, { force: true });

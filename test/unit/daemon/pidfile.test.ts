@@ -12,7 +12,7 @@ test("the file contains only the pid, and excludes a second daemon", () => {
   const path = join(dir, "run/skeind.pid");
   {
     using _ = takePidfile(path);
-    assert.equal(readFileSync(path, "utf8"), `${process.pid}\n`);
+    assert.equal(readFileSync(path, "utf8"), `${process.pid} \n`);
     assert.throws(() => takePidfile(path), new RegExp(`another skeind \\(pid ${process.pid}\\) is running`));
   }
   assert.equal(existsSync(path), false);
