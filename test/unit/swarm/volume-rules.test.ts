@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { create } from "@bufbuild/protobuf";
 import { type Service, ServiceSchema, VolumePinSchema, VolumeCopySchema } from "#proto/docker/swarmkit/objects_pb.js";
-import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { MountSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { volumePerSlot } from "../../../src/cli/deploy/translate/replica-volumes.ts";
 import { recordVolumesWithOptions } from "../../../src/swarm/manager/data/pins/changes.ts";
@@ -390,5 +390,37 @@ for (const isConstrained of [true, false]) {
       world.running(users.id).map((task) => pinnedSources(task)),
       [["users", "backups"]],
     );
+  });
+}
+
+for (const [what, image] of [
+  ["another node's volume", "app"],
+  ["another writer", "db"],
+] as const) {
+  test(`a database whose update waits for ${what} restarts with its version, and is updated once the wait ends`, async (t) => {
+    const world = await swarm(t, { fetchImage: async () => {} });
+    const other = await world.deploy({
+      name: "app",
+      image,
+      mounts: [volume("uploads")],
+      constraints: image === "db" ? ["node.id==n1"] : ["node.id==n2"],
+    });
+    await world.setNode("n2", { availability: NodeSpec_Availability.PAUSE });
+    await world.setNode("n3", { availability: NodeSpec_Availability.PAUSE });
+    const db = await world.deploy();
+    await world.setNode("n2", { availability: NodeSpec_Availability.ACTIVE });
+    await world.run(600_000);
+    await world.update(db, (spec) => containerOf(spec.task)?.mounts.push(create(MountSchema, volume("uploads"))));
+    const sources = () => world.running(db.id).map((task) => pinnedSources(task));
+    for (const code of [1, 0, 1]) {
+      await world.run(10_000);
+      assert.deepEqual(sources(), [["data"]]);
+      world.exit(world.task(db).id, code);
+    }
+    await world.run(10_000);
+    assert.deepEqual(sources(), [["data"]]);
+    await world.update(db, label({ ...SEPARATE, ...MULTIPLE }));
+    await world.run(10_000);
+    assert.deepEqual([sources(), runningOn(world, other).length], [[["data", "uploads"]], 1]);
   });
 }

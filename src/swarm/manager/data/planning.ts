@@ -13,3 +13,4 @@ export { hasPinLabel, needsSingleWriter, stays } from "./pins/pinned.ts";
 export { precedingSlots } from "./pins/pins.ts";
 export { allPins, pinsChangedBy } from "./pins/records.ts";
 export { asPredecessor, followsDataTo, moveWarning } from "./placement/predecessor.ts";
+export { blockedUpdateWait } from "./placement/blocked-updates.ts";

@@ -249,7 +249,7 @@ export class PinnedPlacer {
       this.#known ??= new KnownCopies(this.#view.all("node"), this.#pins);
       return this.#known;
     };
-    const explain = (text: string) => pinWaitText(bound, allowed, text, copies, this.#view);
+    const explain = (text: string) => pinWaitText(nameOf(service), bound, allowed, text, copies, this.#view);
     return { ...refuse(explain(placed.explanation)), cause: explain(placed.cause ?? placed.explanation) };
   }
 }

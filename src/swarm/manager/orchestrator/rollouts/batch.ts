@@ -6,7 +6,7 @@ import type { Rollout, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import { isStateful } from "../../../volumes/storage.ts";
-import { dataWait } from "../../data/planning.ts";
+import { blockedUpdateWait, dataWait } from "../../data/planning.ts";
 import { isDesiredRunning, isGlobal, isLost, isOver, isRefused, stateOf } from "../../tasks.ts";
 import { hasWorkedFor, type OrchestratorInputs } from "../inputs.ts";
 import { mayStillRun } from "../moves/failover.ts";
@@ -27,7 +27,7 @@ export function isInBatch(slot: Slot, world: OrchestratorInputs): boolean {
   if (!batchOf(world.rollout).has(slot.key) || slot.phase === "removed") return false;
   if (isGlobal(world.service)) return getsNewTask(world.node(slot.place.nodeId), world.service);
   const task = taskOf(slot);
-  return !task || !dataWait(task, world);
+  return !task || !(dataWait(task, world) || blockedUpdateWait(task, world));
 }
 
 /** Where the old tasks outlast a trial, a new one that does not is the release's fault. */

@@ -13,7 +13,7 @@ import { publishLabels } from "../../../../base/net/publish-labels.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { prerequisitesOf } from "../../../specs/start-order.ts";
 import { withTargetPortsOf } from "../../allocator/plan.ts";
-import { constraintsWithData, isReleasedForUpdate, stays } from "../../data/planning.ts";
+import { blockedUpdateWait, constraintsWithData, isReleasedForUpdate, stays } from "../../data/planning.ts";
 import { dependenciesOf } from "../../dispatcher/assignments.ts";
 import { isDesiredRunning, isGlobal, isJob, isOnNode, stateOf, runTimeMs, wasRunning } from "../../tasks.ts";
 import { isOutdated, isToLeaveNode, updateObstacle } from "../slots/causes.ts";
@@ -65,7 +65,8 @@ export function withEarlierVersion(
 }
 
 function whileDataIsAwaited(model: Task, world: OrchestratorInputs): EarlierVersion | undefined {
-  const constraints = constraintsWithData(model, world);
+  const isBlocked = blockedUpdateWait(model, world) !== undefined;
+  const constraints = constraintsWithData(model, world) ?? (isBlocked ? constraintsIn(model.spec) : undefined);
   return constraints && { model, constraints };
 }
 
@@ -147,7 +148,7 @@ const knownStarts = memoize(({ service, rollout, view }: OrchestratorInputs) => 
 
 /** Whether the task keeps an earlier version for no other reason than the trial. */
 export const isKeptForTrial = (task: Task, world: OrchestratorInputs): boolean =>
-  task.keptVersion && isOnTrial(world) && !constraintsWithData(task, world) && updateObstacle(world) === undefined;
+  task.keptVersion && isOnTrial(world) && !whileDataIsAwaited(task, world) && updateObstacle(world) === undefined;
 
 /** Whether a new process has started on the data of a kept task that has yet to start. Without a node, any node counts. */
 export function mayBeKeptTooLate(task: Task, world: OrchestratorInputs): boolean {

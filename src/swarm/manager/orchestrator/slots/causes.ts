@@ -6,7 +6,7 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../volumes/storage.ts";
-import { dataWait, needsSingleWriter } from "../../data/planning.ts";
+import { blockedUpdateWait, dataWait, needsSingleWriter } from "../../data/planning.ts";
 import { hasBegunMove, isDesiredRunning, isDrained, isGlobal, isLost, isOver, isToMove, stateOf } from "../../tasks.ts";
 import { getsNewTask } from "./eligibility.ts";
 import { mayStillRun, neverRestarts } from "../moves/failover.ts";
@@ -14,6 +14,8 @@ import type { OrchestratorInputs } from "../inputs.ts";
 import { isMoveCause, type MoveCause, type OccupiedSlot, type PacedCause, type SlotUpdate } from "./slot.ts";
 import { isDirty, movesStartFirst } from "../tasks/task.ts";
 import { isRollingBack, isUpdatePaused, updateConfigOf } from "../updates/update-status.ts";
+
+const BLOCKED_RECHECK_MS = 1_000;
 
 export const isOutdated = (task: Task, world: OrchestratorInputs): boolean =>
   isDirty(world.service, task, world.node(task.nodeId));
@@ -28,6 +30,11 @@ export const updateObstacle = (world: OrchestratorInputs): string | undefined =>
 export function updateOf(task: Task, world: OrchestratorInputs): SlotUpdate {
   if (isUpdatePaused(world.service) || !isOutdated(task, world)) return "none";
   if (updateObstacle(world) !== undefined || dataWait(task, world)) return "waiting";
+  if (!world.isPreview && blockedUpdateWait(task, world)) {
+    // The wait ends with a change of another service.
+    world.wake(world.now + BLOCKED_RECHECK_MS);
+    return "waiting";
+  }
   if (!isGlobal(world.service)) return "due";
   return getsNewTask(world.node(task.nodeId), world.service) ? "due" : "none";
 }

@@ -12,7 +12,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../volumes/storage.ts";
-import { dataWaitText } from "../../data/planning.ts";
+import { blockedUpdateWait, dataWaitText } from "../../data/planning.ts";
 import { isOnNode, isToMove } from "../../tasks.ts";
 import type { Admission } from "./budget.ts";
 import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle, updatesStartFirst } from "./causes.ts";
@@ -168,6 +168,9 @@ function continueMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[]
 }
 
 function awaitPrerequisite(slot: Slot, task: Task, world: OrchestratorInputs): SlotStep[] {
-  const text = slot.update === "waiting" ? (updateObstacle(world) ?? dataWaitText(task, world)) : undefined;
-  return text === undefined ? [] : [wait(task, { for: "prerequisite", text })];
+  if (slot.update !== "waiting") return [];
+  const text = updateObstacle(world) ?? dataWaitText(task, world);
+  if (text !== undefined) return [wait(task, { for: "prerequisite", text })];
+  const refusal = blockedUpdateWait(task, world);
+  return refusal ? [wait(task, { for: "room", refusal })] : [];
 }

@@ -5,7 +5,7 @@
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
-import { dataWaitText } from "../../data/planning.ts";
+import { blockedUpdateWait, dataWaitText } from "../../data/planning.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
 import { isDesiredRunning, isOver, isRefused, slotOf, stateOf, createdAt } from "../../tasks.ts";
 import { isOutdated, isUp, updateObstacle } from "../slots/causes.ts";
@@ -274,7 +274,7 @@ function firstDataWait(slots: readonly Slot[], world: OrchestratorInputs): strin
   const waiting = slots.filter(({ update }) => update === "waiting");
   const [slot] = waiting.sort((a, b) => Number(a.place.slot - b.place.slot));
   const task = slot && taskOf(slot);
-  return task && dataWaitText(task, world);
+  return task && (dataWaitText(task, world) ?? blockedUpdateWait(task, world));
 }
 
 /** The task that a previous leader created for this update. Failures that it handled are left to the restart policy. */
