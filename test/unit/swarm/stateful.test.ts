@@ -245,8 +245,7 @@ test("stay: volumes on different nodes, and constraints that exclude the node, a
   assert.equal(
     taskError(world.task(both)),
     "waiting for node n1, which has volume a, and node n2, which has volume b: no node has them all. " +
-      "To bring them together, run 'skein service move b.1 n1'. " +
-      "To give this service its own volume instead, set the label skein.replica.volumes=separate",
+      "To bring them together, run 'skein service move b.1 n1'",
   );
   await world.control.removeService(both.id);
   await world.update(a, constrain("node.id==n3"));

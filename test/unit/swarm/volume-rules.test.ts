@@ -424,3 +424,15 @@ for (const [what, image] of [
     assert.deepEqual([sources(), runningOn(world, other).length], [[["data", "uploads"]], 1]);
   });
 }
+
+test("pinning a pending slot records only the volumes that it has used", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: UNPINNED, constraints: ["node.id==n1"] });
+  await world.setNode("n1", { availability: NodeSpec_Availability.DRAIN });
+  await world.update(db, (spec) => containerOf(spec.task)?.mounts.push(create(MountSchema, volume("uploads"))));
+  await world.control.pinService(db.id);
+  assert.deepEqual(
+    world.control.pins().map(({ source, nodeId }) => [source, nodeId]),
+    [["data", "n1"]],
+  );
+});

@@ -9,7 +9,7 @@ import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { hasSameHostPath, pinnableStorageOf } from "../../../volumes/storage.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { isDesiredRunning, isJob, isOnNode } from "../../tasks.ts";
+import { isDesiredRunning, isJob, isOnNode, wasRunning } from "../../tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { lastServed } from "../placement/predecessor.ts";
 import { editWriters } from "../writers/admission.ts";
@@ -28,7 +28,10 @@ export function withSlotsPinned(pins: readonly VolumePin[], service: Service, vi
     const served = lastServed(own);
     const task = served?.task ?? own.find((other) => isDesiredRunning(other) && isOnNode(other));
     const node = view.get("node", served?.nodeId ?? task?.nodeId ?? "");
-    if (task && node) result = withPins(result, service, task, node, { precedes, provisional: !served });
+    if (!task || !node) continue;
+    // A task that has yet to run may mount volumes that its predecessor's node never had.
+    const used = served && !wasRunning(task) ? task.predecessor?.sources : undefined;
+    result = withPins(result, service, task, node, { precedes, provisional: !served }, used);
   }
   return result;
 }

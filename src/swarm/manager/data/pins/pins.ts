@@ -128,11 +128,13 @@ export function withPins(
   task: Task,
   node: Node,
   fields: Partial<Pick<VolumePin, "provisional" | "precedes">> = {},
+  onlySources?: readonly string[],
 ): readonly VolumePin[] {
   const serviceName = nameOf(service);
   const { slot } = task;
   let result = pins;
   for (const { source } of coveredStorage(task, service)) {
+    if (onlySources && !onlySources.includes(source)) continue;
     const at = result.findIndex((pin) => pin.source === source && pin.serviceName === serviceName && pin.slot === slot);
     if (result[at]?.nodeId === node.id) continue;
     const pin = create(VolumePinSchema, {

@@ -36,10 +36,12 @@ export function splitDataWait(bound: readonly VolumePin[][], name: string, view:
   const staying = pins.find(({ nodeId }) => nodeId !== moving?.nodeId);
   const move =
     moving && staying && `skein service move ${moving.serviceName}.${moving.slot} ${shellWord(staying.hostname)}`;
-  return (
-    `${awaitedNodesText(bound, view)}: no node has them all. ${move ? `To bring them together, run '${move}'. ` : ""}` +
-    "To give this service its own volume instead, set the label skein.replica.volumes=separate"
-  );
+  const advice = [
+    move && `To bring them together, run '${move}'`,
+    pins.some(({ serviceName }) => serviceName === name) &&
+      "To give this service its own volume instead, set the label skein.replica.volumes=separate",
+  ];
+  return [`${awaitedNodesText(bound, view)}: no node has them all`, ...advice].filter(Boolean).join(". ");
 }
 
 /** Says what the service's spec would wait for in the slot of `task`, whose own version has run and need not wait. */
