@@ -436,3 +436,13 @@ test("pinning a pending slot records only the volumes that it has used", async (
     [["data", "n1"]],
   );
 });
+
+test("a pin that was turned off ends once its slot has started on another node", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy();
+  await world.update(db, label(UNPINNED));
+  await world.update(db, force);
+  assert.equal(world.control.pins().length, 1);
+  await world.lose(world.task(db).nodeId, 60_000);
+  assert.deepEqual([runningOn(world, db).length, world.control.pins()], [1, []]);
+});

@@ -10,7 +10,7 @@ import { evict } from "../../orchestrator/evict.ts";
 import { isDesiredRunning, isJob, isOnNode, isScaledToZero, stateOf } from "../../tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { admitWriter, editWriters } from "../writers/admission.ts";
-import { replicasOf, slotModels } from "../writers/programs.ts";
+import { replicasOf, slotModels, writtenStorage } from "../writers/programs.ts";
 import { endSingleReplica, hasWrittenData } from "../writers/replicas.ts";
 import { changedReaders } from "./groups.ts";
 import { recordHostnames } from "./host-names.ts";
@@ -90,9 +90,25 @@ export function recordTaskStatus(tx: Transaction, before: Task, task: Task, wall
   if (mountsOf(task).length === 0) return;
   recordVolumesWithOptions(tx, task.serviceId, task.status?.mounts?.volumesWithOptions ?? [], wall);
   confirmPins(tx, task);
+  endOutdatedPins(tx, task);
   recordHostnames(tx, task.serviceId);
   // A successor may have been on its way to another node when the store was migrated.
   if (stateOf(before) < TaskState.RUNNING) evictIfAwayFromPins(tx, task, wall, before);
+}
+
+/** A service whose pin is off has started on another node, so its earlier pins no longer say where its data is. */
+function endOutdatedPins(tx: Transaction, task: Task): void {
+  const service = tx.get("service", task.serviceId);
+  if (!service || stays(service) || !confirmsPins(task)) return;
+  const written = writtenStorage(task).map(({ source }) => source);
+  const outdated = pinsOfName(nameOf(service), tx).filter(
+    (pin) => pin.slot === task.slot && pin.nodeId !== task.nodeId && !isHeldPin(pin) && written.includes(pin.source),
+  );
+  if (outdated.length > 0)
+    writePins(
+      tx,
+      allPins(tx).filter((pin) => !outdated.includes(pin)),
+    );
 }
 
 /** Takes volumes out of a service's default pin, because they are not the plain ones that its spec suggests. */
