@@ -70,7 +70,7 @@ export interface Engine extends AsyncDisposable {
   /** Sets the volumes and images that pruning spares. */
   readonly pruneExemptions: { set(next: { volumes: string[]; images: string[] }): void };
   readonly pinnedDirectories: PinnedDirectories;
-  /** Tells the managers of the pinned volumes that users delete, while it has a sender. */
+  /** Reports to the managers the pinned volumes that users delete, while it has a sender. */
   readonly deletionReports: { connect(send: SendDeletedVolumes | undefined): void };
   /** Describes those of the named volumes that this host has. */
   findVolumes(names: readonly string[]): Promise<FoundVolume[]>;

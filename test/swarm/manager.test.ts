@@ -597,7 +597,7 @@ test("two root rotations: nodes renew, old and new certificates interoperate, th
   await describe(late, root(), root());
 });
 
-test("a swarm that encrypts by default admits only a host that has probed WireGuard, and tells Docker why", async () => {
+test("a swarm that encrypts by default admits only a host that has probed WireGuard, and gives Docker the reason", async () => {
   const own = mkdtempSync(join(tmpdir(), "skein-manager-"));
   const keys = await bootstrapCluster(own);
   const bootstrap = {

@@ -1,5 +1,5 @@
 /**
- * Tells the managers which pinned volumes a user has deleted, so that they end the pins. A report is stored before the
+ * Reports to the managers which pinned volumes a user has deleted, so that they end the pins. A report is stored before the
  * deletion begins, and kept until the managers have it. It is dropped if the node has a volume of that name, because the
  * deletion has then failed, or the pins may have come to describe a new volume.
  */

@@ -1,6 +1,6 @@
 /**
  * This host's side of `base/net/port-probe.ts`. It receives on raw sockets, which get a packet after the firewall has
- * accepted it, whether the port belongs to a tunnel, to gossip or to nobody. It sends from a new port, so that a
+ * accepted it, whether the port belongs to a tunnel, to gossip or to no socket. It sends from a new port, so that a
  * stateful firewall does not take a probe for a reply.
  */
 

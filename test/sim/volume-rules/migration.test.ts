@@ -102,7 +102,7 @@ script("a service at 0 replicas finds its files", { a: { mount: "volume" } }, as
 });
 
 script(
-  "a renamed database that waits goes on waiting",
+  "a renamed database that waits continues to wait",
   { a: { mount: "volume", stay: true, fromCompose: false } },
   async (world) => {
     await world.play({ do: "rename", service: "a", to: "b" });

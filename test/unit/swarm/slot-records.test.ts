@@ -72,7 +72,7 @@ test("the record of a failed fetch that 0.5 stored without a mark is not the slo
   assert.equal(lastHolder(tasks)?.id, "t0");
 });
 
-test("an update that waits according to its message goes on waiting", async () => {
+test("an update that waits according to its message continues to wait", async () => {
   const waits = async (status: object) =>
     isUpdateWaiting((await migrated({ updateStatus: { state: UPDATING, ...status } })).service);
   assert.equal(await waits({ message: "update waiting for db" }), true);

@@ -109,7 +109,7 @@ test("the migration never pins a slot to its successor's node, and replaces that
   );
 });
 
-test("a twin that waits goes on waiting", async (t) => {
+test("a twin that waits continues to wait", async (t) => {
   const world = await mixedSwarm(t);
   const twin = await world.deploy({ name: "twin" });
   const db = await world.earlier();

@@ -91,7 +91,7 @@ test("the commands override the label, and outlast the service", async (t) => {
   assert.deepEqual(origins(world, await world.deploy({ labels: UNPINNED })), ["command"]);
 });
 
-test("a volume that a node has with options is shared storage, which pins nothing and delays nobody", async (t) => {
+test("a volume that a node has with options is shared storage, which pins nothing and delays no task", async (t) => {
   const world = await swarm(t);
   const first = await world.deploy();
   const second = await world.deploy({ name: "copy" });
@@ -331,7 +331,7 @@ test("a client can ask beforehand whether further replicas would wait, also for 
   assert.equal(wouldWait(again), undefined);
 });
 
-test("a task is told which of its volumes have a pin, also after unpin", async (t) => {
+test("a task's assignment lists which of its volumes have a pin, also after unpin", async (t) => {
   const world = await swarm(t);
   const db = await world.deploy();
   assert.deepEqual(world.task(db).pinnedVolumes, ["data"]);

@@ -42,7 +42,7 @@ function writeProject(dir: string): void {
   }
 }
 
-test("Docker Engine is told why it cannot join", async () => {
+test("Docker Engine receives the reason why it cannot join", async () => {
   await using lab = await TestLab.up("encdock", "10.81.4.0/24", { hosts: 2, dockerd: ["worker-1"], images: [] });
   const { address, socket } = lab.host("manager");
   await lab.ok("manager", "swarm", "init", "--advertise-addr", address);

@@ -60,7 +60,7 @@ function deployedMembers(stack: StackDraft) {
 }
 
 /**
- * Lists each service's peers. The managers see one service at a time, so they could neither tell a second role of one
+ * Lists each service's peers. The managers see one service at a time, so they could neither distinguish a second role of one
  * program from a renamed copy, nor know when a group is complete.
  */
 export function declarePeers(stack: StackDraft): void {

@@ -8,7 +8,7 @@ import { hasOptionsOrPlugin } from "../../store/volume-record.ts";
 import type { TaskExtras } from "../../types.ts";
 import { enclosingMount } from "./mounts.ts";
 
-/** A volume that holds such files goes on doing so, even if its pins have ended. */
+/** A volume that holds such files continues to do so, even if its pins have ended. */
 export const isImageVolumeHolder = (ctx: EngineContext, { pinnedTargets }: TaskExtras, mount: MountPoint): boolean =>
   pinnedTargets?.includes(mount.target) ||
   (mount.type === "volume" && heldImageVolumes(ctx.volumes.find(mount.name)?.labels).length > 0);

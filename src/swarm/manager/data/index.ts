@@ -17,6 +17,6 @@ export { assignWithData, isPlacedByPins, volumeHoldOn } from "./placement/assign
 export { type PinnedPlacement, PinnedPlacer } from "./placement/placer.ts";
 export { DataScheduling } from "./placement/scheduling.ts";
 
-// What nodes are told and asked.
+// The assignments and requests that nodes receive.
 export { incomingTasks } from "./moves/plan.ts";
 export { nodesWithPins, nodesWithPinsOf, pinnedResources } from "./pins/pinned-resources.ts";

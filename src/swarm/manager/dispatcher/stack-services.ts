@@ -1,5 +1,5 @@
 /**
- * Lists the services of a task's own stack, whose names no other stack may answer for. Gossip cannot tell the task's node,
+ * Lists the services of a task's own stack, whose names no other stack may answer for. Gossip cannot carry this list,
  * because a service that is down has no records.
  */
 import { isDeepStrictEqual } from "node:util";

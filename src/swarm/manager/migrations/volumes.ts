@@ -1,6 +1,6 @@
 /**
  * Pins the services that a default pin covers where they serve, lists the writers that have run, and moves the pins out
- * of the cluster object. The records count only once the last write has cleared that, so each pass derives them anew.
+ * of the cluster object. The records count only once the last write has cleared that, so each pass derives them again.
  */
 import { create, equals } from "@bufbuild/protobuf";
 import {

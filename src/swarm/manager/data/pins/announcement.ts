@@ -1,4 +1,4 @@
-/** Tells users before an upgrade or a takeover what default pins will change for their services. This module is pure. */
+/** Reports before an upgrade or a takeover what default pins will change for services. This module is pure. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
 import { nameOf } from "../../../status/names.ts";

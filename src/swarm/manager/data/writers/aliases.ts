@@ -1,6 +1,6 @@
 /**
  * Finds the tasks that may write to a pinned task's directory under another name, as through a symbolic link or a
- * volume's `device`. Only the node can tell whether two names lead to one directory. This module is pure.
+ * volume's `device`. Only the node can determine whether two names lead to one directory. This module is pure.
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../status/names.ts";

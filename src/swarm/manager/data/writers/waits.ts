@@ -35,7 +35,7 @@ export function writerWait(task: Task, service: Service, view: Reader): string |
 
 /**
  * Says why an admitted service's task must stay off a node: a service that was admitted for that node alone writes there,
- * or the task of one that it has replaced has yet to stop. The node would wait for that, but may be told of it too late.
+ * or the task of one that it has replaced has yet to stop. The node would wait for that, but may be notified too late.
  */
 export function writerWaitOn(nodeId: string, task: Task, service: Service, view: Reader): string | undefined {
   if (allowsMultipleWriters(service)) return undefined;
