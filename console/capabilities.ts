@@ -1,9 +1,7 @@
 /** Hooks for the current user's permissions and for the address of published ports. */
 import { useLayoutEffect, useReducer } from "preact/hooks";
+import { type Role, roles } from "../src/console/roles.ts";
 import { type About, onAbout, useTopic } from "./subscriptions.ts";
-
-const roles = ["look", "logs", "operate", "own"] as const satisfies readonly About["role"][];
-type Role = About["role"];
 
 let about: About | undefined;
 const drawn = new Set<() => void>();
@@ -46,6 +44,6 @@ export function useIsManager(): boolean {
 
 /** Reports whether the user can create swarm objects here. */
 export function useSwarmAdmin(): boolean {
-  const [isAdmin, isManager] = [usePermission("own"), useIsManager()];
+  const [isAdmin, isManager] = [usePermission("admin"), useIsManager()];
   return isAdmin && isManager;
 }

@@ -42,8 +42,6 @@ const sections = [
   { at: "events", title: "Events" },
 ] as const;
 
-const roleLabels = { look: "viewer", logs: "logs", operate: "operate", own: "admin" } as const;
-
 function titleOf({ path: [section = "", name] }: PageLocation): string {
   return name ?? sections.find(({ at }) => at === section)?.title ?? "Skein";
 }
@@ -142,7 +140,7 @@ function Frame() {
                 {name}
               </span>
               <span>
-                {roleLabels[role ?? "look"]} ·{" "}
+                {role} ·{" "}
                 <button type="button" class="plain inline" onClick={() => void leave()}>
                   Sign out
                 </button>

@@ -3,6 +3,7 @@
  * tab.
  */
 import { useLayoutEffect, useReducer } from "preact/hooks";
+import type { Role } from "../src/console/roles.ts";
 import type { WatchLine, WatchRows } from "../src/diagnostics/watch/types.ts";
 import { useLoading } from "./loading.tsx";
 import { fetchWithRetry, pause } from "./retry.ts";
@@ -62,7 +63,7 @@ export function onOpen(listener: () => void): () => void {
 export interface About {
   /** The user's name. */
   readonly name: string;
-  readonly role: "look" | "logs" | "operate" | "own";
+  readonly role: Role;
   /** The address for links to published ports; "" selects the node's address. */
   readonly nodeAddress: string;
 }

@@ -29,7 +29,7 @@ export function ContainerTable({
   readonly node: { readonly id: string; readonly name: string };
   readonly usage: ReadonlyMap<string, UsageRow>;
 }) {
-  const [reads, owns] = [usePermission("logs"), usePermission("own")];
+  const [reads, isAdmin] = [usePermission("logs"), usePermission("admin")];
   const rows = [...containers].sort(
     (a, b) => Number(b.state === "running") - Number(a.state === "running") || byName(a, b),
   );
@@ -59,7 +59,7 @@ export function ContainerTable({
                 Logs<span class="unseen"> of {name}</span>
               </a>
             )}
-            {owns && state === "running" && (
+            {isAdmin && state === "running" && (
               <button
                 type="button"
                 class="plain after"

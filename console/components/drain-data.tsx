@@ -16,7 +16,7 @@ interface DrainDataProps {
 }
 
 export function DrainData({ node, replan }: DrainDataProps) {
-  const owns = usePermission("own");
+  const isAdmin = usePermission("admin");
   const [started, setStarted] = useState<readonly string[]>([]);
   const { moves, states, refresh } = useVolumeMoves(
     ({ id, from, finished }) => started.includes(id) || (from === node.name && !finished),
@@ -27,7 +27,7 @@ export function DrainData({ node, replan }: DrainDataProps) {
   useEffect(() => replan, [states]);
   const { slots = [], left = [] } = value ?? {};
   if (slots.length + left.length + moves.length === 0) return <Failure text={error} />;
-  const mayMove = owns && moves.every(({ finished }) => finished);
+  const mayMove = isAdmin && moves.every(({ finished }) => finished);
   return (
     <section>
       <h3>Data on {node.name}</h3>
@@ -43,7 +43,7 @@ export function DrainData({ node, replan }: DrainDataProps) {
             <b>
               {move.service}.{move.slot}
             </b>
-            <MoveProgress move={move} mayCancel={owns} refresh={refresh} />
+            <MoveProgress move={move} mayCancel={isAdmin} refresh={refresh} />
           </li>
         ))}
         {slots.map((subject) => {

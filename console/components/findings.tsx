@@ -72,14 +72,14 @@ const placeOf = (
 
 /** `linked` adds a link to the page of each finding's service or node. */
 export function Findings({ findings, linked }: { readonly findings: readonly Finding[]; readonly linked: boolean }) {
-  const owns = usePermission("own");
+  const isAdmin = usePermission("admin");
   if (findings.length === 0) return null;
   const byId = new Map(findings.map((finding) => [finding.id, finding]));
   return (
     <ul class="marks">
       {findings.map((finding) => {
         const { id, level, name, remedy, what, why } = finding;
-        const place = linked ? placeOf(finding, owns) : undefined;
+        const place = linked ? placeOf(finding, isAdmin) : undefined;
         const cause = byId.get(finding.causedBy ?? "");
         return (
           <li key={id} class={[level === "bad" && "is-bad", cause && "is-effect"].filter(Boolean).join(" ")}>

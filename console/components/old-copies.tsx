@@ -24,7 +24,7 @@ interface OldCopiesProps {
 const shortId = ({ id }: ListedOldCopy) => id.slice(0, 12);
 
 export function OldCopies({ uses, isShown, tick, refresh }: OldCopiesProps) {
-  const [mayDelete, mayRestore] = [usePermission("own"), useSwarmAdmin()];
+  const [mayDelete, mayRestore] = [usePermission("admin"), useSwarmAdmin()];
   const { value, error } = useApi<ListedOldCopies>("/api/old-copies", tick);
   const [restore, setRestore] = useState<VolumeMoveView>();
   const { copies = [], unreachable = [] } = value ?? {};

@@ -10,7 +10,7 @@ import { EditService } from "./service-form.tsx";
 import { JobButton } from "./job.tsx";
 
 export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
-  const [reads, operates, owns] = [usePermission("logs"), usePermission("operate"), usePermission("own")];
+  const [reads, operates, isAdmin] = [usePermission("logs"), usePermission("operate"), usePermission("admin")];
   const [request, setRequest] = useState<RequestedChange>();
   const [spec, setSpec] = useState<unknown>();
   const { id, name, ports, wanted } = service;
@@ -24,7 +24,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
           Logs
         </a>
       )}
-      {owns && (
+      {isAdmin && (
         <button
           type="button"
           onClick={() => void apiRequest<{ Spec?: unknown }>(`/api/services/${id}`).then(({ Spec }) => setSpec(Spec))}
@@ -68,7 +68,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
           )}
         </>
       )}
-      {owns && (
+      {isAdmin && (
         <button
           type="button"
           onClick={() =>

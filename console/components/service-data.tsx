@@ -13,7 +13,7 @@ import { SlotTable, UnlistedCopies } from "./stateful-slots.tsx";
 import { MoveDialog, MoveProgress, useVolumeMoves } from "./volume-moves.tsx";
 
 export function ServiceData({ service }: { readonly service: ServiceRow }) {
-  const owns = usePermission("own");
+  const isAdmin = usePermission("admin");
   const { moves, states, tick, refresh } = useVolumeMoves(
     (move) => move.service === service.name,
     `${service.running}/${service.version}`,
@@ -40,8 +40,8 @@ export function ServiceData({ service }: { readonly service: ServiceRow }) {
     const move = last?.finished && !slot.volumes.some(({ node }) => node?.name === leftOn) ? undefined : last;
     return (
       <>
-        {move && <MoveProgress key={move.id} move={move} mayCancel={owns} refresh={refresh} />}
-        {owns && nodeToLeave(slot) && (move?.finished ?? true) && (
+        {move && <MoveProgress key={move.id} move={move} mayCancel={isAdmin} refresh={refresh} />}
+        {isAdmin && nodeToLeave(slot) && (move?.finished ?? true) && (
           <Opener
             label={
               <>
@@ -63,7 +63,7 @@ export function ServiceData({ service }: { readonly service: ServiceRow }) {
     <section class="moves">
       <div class="head">
         <h2>Data</h2>
-        {owns && (canBePinned || pinnedBy.length > 0) && (
+        {isAdmin && (canBePinned || pinnedBy.length > 0) && (
           <PinButton service={service} pinnedBy={pinnedBy} done={setWarnings} />
         )}
       </div>
@@ -75,7 +75,7 @@ export function ServiceData({ service }: { readonly service: ServiceRow }) {
       ))}
       <SlotTable slots={slots} {...((pinnedBy.length > 0 || moves.length > 0) && { move: moveCell })} />
       <UnlistedCopies nodes={complete.value?.unreachable} />
-      {owns && waiting && moveDialog(waiting, () => choose({ move: "" }))}
+      {isAdmin && waiting && moveDialog(waiting, () => choose({ move: "" }))}
     </section>
   );
 }

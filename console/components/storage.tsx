@@ -127,7 +127,7 @@ interface RemovalProps {
 
 /** Nodes accept no removals from managers, so for other nodes the dialog gives the command. */
 export function Removal({ type, name, references, nodes, warning, done }: RemovalProps) {
-  if (!usePermission("own")) return null;
+  if (!usePermission("admin")) return null;
   const local = nodes.find((node) => node.local);
   const others = list(nodes.filter((node) => !node.local).map((node) => node.name));
   const command = `docker ${type} rm ${references.join(" ")}`;

@@ -38,7 +38,7 @@ function Known({ network }: { readonly network: NetworkRow }) {
   const all = useTopic("services").rows;
   const services = network.services.flatMap((id) => all.get(id) ?? []).sort(byName);
   const host = usePortHost();
-  const removes = usePermission("own") && !network.ingress;
+  const removes = usePermission("admin") && !network.ingress;
   return (
     <>
       <div class="head">

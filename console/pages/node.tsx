@@ -50,7 +50,7 @@ function Known({ node }: { readonly node: NodeRow }) {
     .filter(({ desired }) => desired === "running" || desired === "ready" || desired === "complete")
     .sort((a, b) => (a.serviceName === b.serviceName ? a.slot - b.slot : a.serviceName < b.serviceName ? -1 : 1));
   const operates = usePermission("operate");
-  const owns = usePermission("own");
+  const isAdmin = usePermission("admin");
   const usage = useUsage("usage", node.skein && node.state === "ready" ? [node.id] : []);
   const own = usage.get(node.id);
   const history = useUsageHistory([node.id]);
@@ -67,7 +67,7 @@ function Known({ node }: { readonly node: NodeRow }) {
       <div class="head">
         <h1>{node.name}</h1>
         <NodeState node={node} />
-        {operates && <Buttons node={node} owns={owns} dataWarnings={pinnedDataWarnings(pinned)} />}
+        {operates && <Buttons node={node} isAdmin={isAdmin} dataWarnings={pinnedDataWarnings(pinned)} />}
       </div>
       <Findings findings={findings} linked={false} />
       <dl class="facts">
@@ -235,11 +235,11 @@ function Containers({ node, usage }: { readonly node: NodeRow; readonly usage: R
 
 function Buttons({
   node,
-  owns,
+  isAdmin,
   dataWarnings,
 }: {
   readonly node: NodeRow;
-  readonly owns: boolean;
+  readonly isAdmin: boolean;
   readonly dataWarnings: readonly string[];
 }) {
   const [request, setRequest] = useState<RequestedChange>();
@@ -277,15 +277,15 @@ function Buttons({
           Pause …
         </button>
       )}
-      {owns && (
+      {isAdmin && (
         <Opener label="Labels …" dialog={(close) => <NodeLabels node={node} close={close} next={setRequest} />} />
       )}
-      {owns && (
+      {isAdmin && (
         <button type="button" onClick={() => setRole(role === "worker" ? "manager" : "worker")}>
           {role === "worker" ? "Promote …" : "Demote …"}
         </button>
       )}
-      {owns && node.state !== "ready" && role === "worker" && (
+      {isAdmin && node.state !== "ready" && role === "worker" && (
         <button
           type="button"
           onClick={() =>

@@ -66,7 +66,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
   const { rows } = useTopic(`tasks:${service.id}`);
   const query = useLocation().query.get("q") ?? "";
   const reach = usePortHost();
-  const owns = usePermission("own");
+  const isAdmin = usePermission("admin");
   const nodes = useTopic("nodes").rows;
   const terms = parseFilter(query, ["node", "state", "slot", "error", "container"]);
   const slots = slotRows([...rows.values()], service.mode);
@@ -170,7 +170,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
           <SlotLine
             key={slot.isReplacement ? slot.task.id : slot.key}
             slot={slot}
-            change={owns}
+            change={isAdmin}
             usage={usage.get(slot.task.container)}
           />
         )}

@@ -13,7 +13,7 @@ import { countServices, isDegraded, isServiceDown, troubleCounts } from "../../s
 
 export function StacksPage() {
   const { rows, ready } = useTopic("services");
-  const change = usePermission("own");
+  const change = usePermission("admin");
   const stacks = Map.groupBy(
     [...rows.values()].filter(({ stack }) => stack !== ""),
     ({ stack }) => stack,
@@ -58,7 +58,7 @@ export function StackPage({ name }: { readonly name: string }) {
   const networks = [...useTopic("networks").rows.values()].filter(({ stack }) => stack === name).sort(byName);
   const services = [...rows.values()].filter(({ stack }) => stack === name).sort(byName);
   const reach = usePortHost();
-  const change = usePermission("own");
+  const change = usePermission("admin");
   const query = new URLSearchParams(services.map((service) => ["service", service.name]));
   return (
     <>

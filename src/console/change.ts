@@ -57,7 +57,7 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
     const { signal } = request;
     for (let attempt = 1; ; attempt++) {
       const found = (await call(target, { path: at(kind, request.params.id), signal })) as SwarmObject;
-      if (isAdminJob(found.Spec)) request.require("own");
+      if (isAdminJob(found.Spec)) request.require("admin");
       const spec = specOf(found, change);
       const query = new URLSearchParams({ version: String(found.Version.Index) });
       if (change.act === "rollback") query.set("rollback", "previous");
@@ -83,7 +83,7 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
     consoleRoute("operate", "POST", `/api/${kind}/:id/apply`, async (request) =>
       pageJson(await send(kind, request, false)),
     ),
-    consoleRoute("own", "POST", `/api/${kind}/:id/remove`, async ({ params, user }) => {
+    consoleRoute("admin", "POST", `/api/${kind}/:id/remove`, async ({ params, user }) => {
       const found = (await call(target, { path: at(kind, params.id) })) as SwarmObject;
       const result = await call(target, { method: "DELETE", path: at(kind, found.ID) });
       await recordAudit(target, user, { type: typeOf[kind], action: "remove", id: found.ID, name: nameOf(found) });

@@ -85,7 +85,7 @@ export class Channels {
         check("logs");
         await this.#logs(channel, message, stop.signal);
       } else if (message.open === "terminal") {
-        check("own");
+        check("admin");
         await this.#terminal(channel, message, size, stop.signal);
       } else throw invalid("open: expected logs or terminal");
       if (!stop.signal.aborted) send({ channel, end: "" });

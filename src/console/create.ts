@@ -24,7 +24,7 @@ export function creationRoutes(target: EngineAddress): ConsoleRoute[] {
   const inspectNetwork = async (id = "") =>
     networkShape(await call(target, { path: `/networks/${encodeURIComponent(id)}` }), "");
   return [
-    consoleRoute("own", "POST", "/api/services/create", async ({ body, user }) => {
+    consoleRoute("admin", "POST", "/api/services/create", async ({ body, user }) => {
       const spec = isObject(body) ? body.spec : undefined;
       const { Name: name, TaskTemplate } = newService(spec, "spec");
       if (name === "") throw invalid("a service needs a name");
@@ -33,7 +33,7 @@ export function creationRoutes(target: EngineAddress): ConsoleRoute[] {
       await recordAudit(target, user, { type: "service", action: "create", id, name, change });
       return pageJson({ id, warnings });
     }),
-    consoleRoute("own", "POST", "/api/networks/create", async ({ body, user }) => {
+    consoleRoute("admin", "POST", "/api/networks/create", async ({ body, user }) => {
       const { attachable, encrypted, internal, labels, name, subnet } = newNetwork(body, "");
       if (name === "") throw invalid("a network needs a name");
       const { ID: id } = await create("networks", {
@@ -48,11 +48,11 @@ export function creationRoutes(target: EngineAddress): ConsoleRoute[] {
       await recordAudit(target, user, { type: "network", action: "create", id, name });
       return pageJson({ id });
     }),
-    consoleRoute("look", "GET", "/api/networks/:id/options", async ({ params }) => {
+    consoleRoute("viewer", "GET", "/api/networks/:id/options", async ({ params }) => {
       const { Created, Labels, Options } = await inspectNetwork(params.id);
       return pageJson({ created: Date.parse(Created) || 0, labels: Labels, options: Options });
     }),
-    consoleRoute("own", "POST", "/api/networks/:id/remove", async ({ params, user }) => {
+    consoleRoute("admin", "POST", "/api/networks/:id/remove", async ({ params, user }) => {
       const { Id: id, Name: name } = await inspectNetwork(params.id);
       await call(target, { method: "DELETE", path: `/networks/${id}` });
       await recordAudit(target, user, { type: "network", action: "remove", id, name });

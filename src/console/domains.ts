@@ -4,7 +4,7 @@ import { valueAt } from "./edit.ts";
 import { type ConsoleRoute, consoleRoute, pageJson } from "./routes.ts";
 
 export const domainRoutes = (target: EngineAddress): ConsoleRoute[] => [
-  consoleRoute("look", "GET", "/api/domains", async ({ signal }) => {
+  consoleRoute("viewer", "GET", "/api/domains", async ({ signal }) => {
     const status = await call(target, { path: "/skein/v1/https", signal });
     return pageJson(valueAt(status, ["domains"]));
   }),

@@ -43,23 +43,23 @@ export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions)
     return running;
   };
   return [
-    consoleRoute("look", "GET", "/api/about", ({ user }) => pageJson(aboutFor(user, nodeAddress))),
-    consoleRoute("look", "GET", "/api/services/:id", async ({ params, user, signal }) => {
+    consoleRoute("viewer", "GET", "/api/about", ({ user }) => pageJson(aboutFor(user, nodeAddress))),
+    consoleRoute("viewer", "GET", "/api/services/:id", async ({ params, user, signal }) => {
       const service = await call(target, { path: `/services/${encodeURIComponent(params.id ?? "")}`, signal });
-      return pageJson(hasRole(user, "own") ? service : redactService(service));
+      return pageJson(hasRole(user, "admin") ? service : redactService(service));
     }),
-    consoleRoute("look", "GET", "/api/services/:id/backends", async ({ params, signal }) =>
+    consoleRoute("viewer", "GET", "/api/services/:id/backends", async ({ params, signal }) =>
       pageJson(await call(target, { path: `/skein/v1/services/${encodeURIComponent(params.id ?? "")}`, signal })),
     ),
     storedEventsRoute(target),
-    consoleRoute("look", "GET", "/api/doctor", async () => pageJson(await doctor())),
-    consoleRoute("look", "GET", "/api/policy/check", async ({ query, signal }) => {
+    consoleRoute("viewer", "GET", "/api/doctor", async () => pageJson(await doctor())),
+    consoleRoute("viewer", "GET", "/api/policy/check", async ({ query, signal }) => {
       const wanted = new URLSearchParams(
         ["from", "to", "port"].map((name): [string, string] => [name, query.get(name) ?? ""]),
       );
       return pageJson(await call(target, { path: `/skein/v1/policy/check?${wanted}`, signal }));
     }),
-    consoleRoute("look", "GET", "/api/flows", async ({ query, signal }) => {
+    consoleRoute("viewer", "GET", "/api/flows", async ({ query, signal }) => {
       const wanted = new URLSearchParams({ service: query.get("service") ?? "" });
       return pageJson(await call(target, { path: `/skein/v1/flows?${wanted}`, signal }));
     }),

@@ -10,12 +10,12 @@ import { type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
 const PAGE_SIZE = 200;
 
 export const storedEventsRoute = (target: EngineAddress): ConsoleRoute =>
-  consoleRoute("look", "GET", "/api/events", async ({ query, signal, user }) => {
+  consoleRoute("viewer", "GET", "/api/events", async ({ query, signal, user }) => {
     const about = query.get("about") ?? "";
     const selection = new URLSearchParams({ about, before: query.get("before") ?? "0" });
     for (const type of query.getAll("exclude")) selection.append("exclude", type);
     const readPage = () => call(target, { path: `/skein/v1/events?${selection}`, signal });
-    if (hasRole(user, "own")) return pageJson(await readPage());
+    if (hasRole(user, "admin")) return pageJson(await readPage());
 
     // The engine also searches the values that are hidden from this user, who could guess them letter by letter from
     // the results. So the search is repeated on the redacted events.

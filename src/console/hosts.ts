@@ -44,7 +44,7 @@ export function hostRoutes(target: EngineAddress): ConsoleRoute[] {
   }
 
   return [
-    consoleRoute("look", "GET", "/api/way", async ({ query, signal }) => {
+    consoleRoute("viewer", "GET", "/api/way", async ({ query, signal }) => {
       const [a, b] = await Promise.all([taskOf(query.get("from"), signal), taskOf(query.get("to"), signal)]);
       if (a.ID === b.ID) throw invalid("cannot trace from a task to itself; choose two different tasks");
       const [there, back] = await Promise.all([
@@ -53,7 +53,7 @@ export function hostRoutes(target: EngineAddress): ConsoleRoute[] {
       ]);
       return pageJson({ there, back });
     }),
-    consoleRoute("look", "GET", "/api/networks/state", async ({ signal }) => {
+    consoleRoute("viewer", "GET", "/api/networks/state", async ({ signal }) => {
       const nodes = (await call(target, { path: "/nodes", signal })) as Node[];
       const queried = nodes.slice(0, MAX_HOSTS);
       const results: unknown[] = [];
@@ -67,13 +67,13 @@ export function hostRoutes(target: EngineAddress): ConsoleRoute[] {
       });
       return pageJson({ hosts: results, left: nodes.length - queried.length });
     }),
-    consoleRoute("look", "GET", "/api/nodes/:id/:what", async ({ params: { id = "", what = "" }, signal, user }) => {
+    consoleRoute("viewer", "GET", "/api/nodes/:id/:what", async ({ params: { id = "", what = "" }, signal, user }) => {
       const path = { status: "/skein/v1/status", networks: "/skein/v1/networks", containers: "/containers/json?all=1" }[
         what
       ];
       if (typeof path !== "string") throw notFound("unknown node resource: expected status, networks or containers");
       const response = await queryNode(id, path, signal);
-      return pageJson(what === "containers" && !hasRole(user, "own") ? redactContainers(response) : response);
+      return pageJson(what === "containers" && !hasRole(user, "admin") ? redactContainers(response) : response);
     }),
   ];
 }

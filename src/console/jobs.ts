@@ -13,7 +13,7 @@ export const jobRunRoutes = (target: EngineAddress): ConsoleRoute[] =>
     consoleRoute("operate", "POST", `/api/services/:id/${action}`, async (request) => {
       const path = `/services/${encodeURIComponent(request.params.id ?? "")}`;
       const { ID, Spec } = (await call(target, { path })) as { ID: string; Spec: { Name: string } };
-      if (action === "run" && isAdminJob(Spec)) request.require("own");
+      if (action === "run" && isAdminJob(Spec)) request.require("admin");
       const result = await call(target, { method: "POST", path: `/skein/v1/jobs/${ID}/${action}` });
       await recordAudit(target, request.user, { type: "service", action, id: ID, name: Spec.Name });
       return pageJson(result);

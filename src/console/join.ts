@@ -18,7 +18,7 @@ const nodeShape = struct({ ManagerStatus: struct({ Addr: str }) });
 export function joinRoutes(target: EngineAddress): ConsoleRoute[] {
   const inspectSwarm = async () => swarmShape(await call(target, { path: "/swarm" }), "");
   return [
-    consoleRoute("own", "POST", "/api/swarm/join-command", async ({ body, user }) => {
+    consoleRoute("admin", "POST", "/api/swarm/join-command", async ({ body, user }) => {
       const { role, rotate } = requestShape(body, "");
       if (role !== "worker" && role !== "manager") throw invalid("role: expected worker or manager");
       const key = role === "worker" ? "Worker" : "Manager";

@@ -9,13 +9,15 @@ const planShape = struct({ moves: list(struct({ task: str, to: str })) });
 export function consoleMoveRoutes(target: EngineAddress): ConsoleRoute[] {
   const path = "/skein/v1/rebalance";
   return [
-    consoleRoute("look", "GET", "/api/drains/:node", async ({ params: { node = "" }, signal }) =>
+    consoleRoute("viewer", "GET", "/api/drains/:node", async ({ params: { node = "" }, signal }) =>
       pageJson(await call(target, { path: `/skein/v1/nodes/${encodeURIComponent(node)}/drain`, signal })),
     ),
-    consoleRoute("look", "GET", "/api/drains/:node/volumes", async ({ params: { node = "" }, signal }) =>
+    consoleRoute("viewer", "GET", "/api/drains/:node/volumes", async ({ params: { node = "" }, signal }) =>
       pageJson(await call(target, { path: `/skein/v1/nodes/${encodeURIComponent(node)}/drain/volumes`, signal })),
     ),
-    consoleRoute("look", "GET", "/api/rebalance", async ({ signal }) => pageJson(await call(target, { path, signal }))),
+    consoleRoute("viewer", "GET", "/api/rebalance", async ({ signal }) =>
+      pageJson(await call(target, { path, signal })),
+    ),
     consoleRoute("operate", "GET", "/api/rebalance/plan", async ({ signal }) =>
       pageJson(await call(target, { path: `${path}/plan`, signal })),
     ),

@@ -131,20 +131,20 @@ export function nodeResourceRoutes(target: EngineAddress): ConsoleRoute[] {
   // Removal works only on the connected engine, because other nodes do not accept it from a manager. It is never
   // forced.
   const removal = (type: "volume" | "image") =>
-    consoleRoute("own", "POST", `/api/${type}s/:name/remove`, async ({ params: { name = "" }, user }) => {
+    consoleRoute("admin", "POST", `/api/${type}s/:name/remove`, async ({ params: { name = "" }, user }) => {
       await call(target, { method: "DELETE", path: `/${type}s/${encodeURIComponent(name)}` });
       await recordAudit(target, user, { type, action: "remove", id: name, name });
       return pageJson({});
     });
   return [
-    consoleRoute("look", "GET", "/api/usage", (request) => across(request, (get) => get("/skein/v1/usage"))),
-    consoleRoute("look", "GET", "/api/volumes", async (request) => {
+    consoleRoute("viewer", "GET", "/api/usage", (request) => across(request, (get) => get("/skein/v1/usage"))),
+    consoleRoute("viewer", "GET", "/api/volumes", async (request) => {
       const measure = request.query.has("sizes");
       const inSpecs = await volumesInSpecs(target, request.signal);
       return across(request, (get) => volumesOf(get, measure, inSpecs), measure ? MEASURE_TIMEOUT_MS : undefined);
     }),
-    consoleRoute("look", "GET", "/api/images", (request) => across(request, imagesOf)),
-    consoleRoute("look", "GET", "/api/devices/:node", async ({ params: { node = "" }, signal }) =>
+    consoleRoute("viewer", "GET", "/api/images", (request) => across(request, imagesOf)),
+    consoleRoute("viewer", "GET", "/api/devices/:node", async ({ params: { node = "" }, signal }) =>
       pageJson(devicesOf(await call(target, { path: `/nodes/${encodeURIComponent(node)}`, signal }))),
     ),
     removal("volume"),

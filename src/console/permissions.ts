@@ -19,7 +19,7 @@ export const operationalFields: Readonly<Record<Kind, readonly (readonly string[
 /** Returns the role needed for these edits. A restart and a rollback have no edits, and need only `operate`. */
 export function roleForEdits(kind: Kind, edits: readonly Edit[]): Role {
   const isOperational = ({ path }: Edit) => operationalFields[kind].some((field) => isDeepStrictEqual(field, path));
-  return edits.every(isOperational) ? "operate" : "own";
+  return edits.every(isOperational) ? "operate" : "admin";
 }
 
 /** Fields whose values are safe to record in events, because they hold no secrets. */

@@ -152,7 +152,7 @@ function redactMessage(message: string, readsLogs: boolean): string {
 
 /** Returns the `JSON.stringify` replacer for every response, error and live update that is sent to this user. */
 export function replacerFor(user: ConsoleUser | undefined) {
-  if (!user || hasRole(user, "own")) return undefined;
+  if (!user || hasRole(user, "admin")) return undefined;
   const readsLogs = hasRole(user, "logs");
   return (key: string, value: unknown) => {
     if (isObject(value) && (key === "labels" || key === "options")) return options(value);

@@ -2,19 +2,13 @@
 
 /**
  * Each role includes the previous ones:
- * - `look` (viewer) sees everything except logs and values of environment variables.
+ * - `viewer` sees everything except logs and values of environment variables.
  * - `logs` also reads logs.
  * - `operate` also scales, restarts, rebalances and changes node availability.
- * - `own` (admin) also changes specs and opens terminals, which amounts to root on every node.
+ * - `admin` also changes specs and opens terminals, which amounts to root on every node.
  */
-export const roles = ["look", "logs", "operate", "own"] as const;
+export const roles = ["viewer", "logs", "operate", "admin"] as const;
 export type Role = (typeof roles)[number];
-
-/** The names shown to users. The users file accepts both forms; `/api/about` reports the keys. */
-export const roleNames = { look: "viewer", logs: "logs", operate: "operate", own: "admin" } as const satisfies Record<
-  Role,
-  string
->;
 
 export interface ConsoleUser {
   readonly name: string;

@@ -49,8 +49,8 @@ export function consoleSecretRoutes(target: EngineAddress): ConsoleRoute[] {
   }
 
   const both = (type: "secret" | "config") => [
-    consoleRoute("look", "GET", `/api/${type}s`, async ({ signal }) => pageJson(await listOf(type, signal))),
-    consoleRoute("own", "POST", `/api/${type}s/create`, async ({ body, user }) => {
+    consoleRoute("viewer", "GET", `/api/${type}s`, async ({ signal }) => pageJson(await listOf(type, signal))),
+    consoleRoute("admin", "POST", `/api/${type}s/create`, async ({ body, user }) => {
       const { name, data } = newObject(body, "");
       if (name === "") throw invalid(`a ${type} needs a name`);
       if (data === "") throw invalid(`a ${type} cannot be empty`);
@@ -63,7 +63,7 @@ export function consoleSecretRoutes(target: EngineAddress): ConsoleRoute[] {
       await recordAudit(target, user, { type, action: "create", id, name });
       return pageJson({ id });
     }),
-    consoleRoute("own", "POST", `/api/${type}s/:id/remove`, async ({ params, user }) => {
+    consoleRoute("admin", "POST", `/api/${type}s/:id/remove`, async ({ params, user }) => {
       const { ID, Spec } = await inspect(type, params.id);
       await call(target, { method: "DELETE", path: `/${type}s/${ID}` });
       await recordAudit(target, user, { type, action: "remove", id: ID, name: Spec.Name });
@@ -74,7 +74,7 @@ export function consoleSecretRoutes(target: EngineAddress): ConsoleRoute[] {
     ...both("secret"),
     ...both("config"),
     // Like environment variables, configs often contain passwords.
-    consoleRoute("own", "GET", "/api/configs/:id/data", async ({ params }) =>
+    consoleRoute("admin", "GET", "/api/configs/:id/data", async ({ params }) =>
       pageJson({ data: (await inspect("config", params.id)).Spec.Data }),
     ),
   ];

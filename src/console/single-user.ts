@@ -41,7 +41,7 @@ export function linkAuthenticator(
   change: boolean,
   name = process.env.SUDO_USER || userInfo().username,
 ): Authenticator {
-  const person = { name, from: "skein console", role: change ? "own" : "logs" } as const;
+  const person = { name, from: "skein console", role: change ? "admin" : "logs" } as const;
   return {
     routes: [
       openRoute("GET", "/session", () => pageJson({ by: "link" })),

@@ -11,7 +11,7 @@ const ofService = struct({ service: str });
 
 export function consoleSlotRoutes(target: EngineAddress): ConsoleRoute[] {
   const pinRoute = (action: "pin" | "unpin") =>
-    consoleRoute("own", "POST", `/api/services/:id/${action}`, async ({ params: { id = "" }, user }) => {
+    consoleRoute("admin", "POST", `/api/services/:id/${action}`, async ({ params: { id = "" }, user }) => {
       const result = await call(target, {
         method: "POST",
         path: `/skein/v1/services/${encodeURIComponent(id)}/${action}`,
@@ -20,7 +20,7 @@ export function consoleSlotRoutes(target: EngineAddress): ConsoleRoute[] {
       return pageJson(result);
     });
   return [
-    consoleRoute("look", "GET", "/api/slots", async ({ query, signal }) => {
+    consoleRoute("viewer", "GET", "/api/slots", async ({ query, signal }) => {
       const selection = new URLSearchParams({
         service: query.get("service") ?? "",
         oldCopies: String(query.has("oldCopies")),
@@ -29,11 +29,11 @@ export function consoleSlotRoutes(target: EngineAddress): ConsoleRoute[] {
     }),
     pinRoute("pin"),
     pinRoute("unpin"),
-    consoleRoute("look", "GET", "/api/old-copies", async ({ signal }) =>
+    consoleRoute("viewer", "GET", "/api/old-copies", async ({ signal }) =>
       pageJson(await call(target, { path: OLD_COPIES, signal, timeoutMs: 0 })),
     ),
     consoleRoute(
-      "own",
+      "admin",
       "POST",
       "/api/old-copies/:id/:volume/remove",
       async ({ params: { id = "", volume = "" }, body, user }) => {
@@ -53,7 +53,7 @@ export function consoleSlotRoutes(target: EngineAddress): ConsoleRoute[] {
         return pageJson({});
       },
     ),
-    consoleRoute("own", "POST", "/api/old-copies/:id/restore", async ({ params: { id = "" }, body, user }) => {
+    consoleRoute("admin", "POST", "/api/old-copies/:id/restore", async ({ params: { id = "" }, body, user }) => {
       const path = `${OLD_COPIES}/${encodeURIComponent(id)}/restore?${new URLSearchParams(newRestore(body, ""))}`;
       const move = await call(target, { method: "POST", path, timeoutMs: 0 });
       await recordAudit(target, user, {

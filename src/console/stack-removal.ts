@@ -47,12 +47,12 @@ export function stackRemovalRoutes(target: EngineAddress, clock: Clock): Console
   }
 
   return [
-    consoleRoute("look", "GET", "/api/stacks/:name/contents", async ({ params: { name = "" } }) => {
+    consoleRoute("viewer", "GET", "/api/stacks/:name/contents", async ({ params: { name = "" } }) => {
       const objects = await objectsOf(name);
       const namesOf = (kind: string) => objects.filter((object) => object.kind === kind).map((object) => object.name);
       return pageJson(Object.fromEntries(kinds.map((kind) => [kind, namesOf(kind).sort()])));
     }),
-    consoleRoute("own", "POST", "/api/stacks/:name/remove", async ({ params: { name = "" }, user }) => {
+    consoleRoute("admin", "POST", "/api/stacks/:name/remove", async ({ params: { name = "" }, user }) => {
       const removed: string[] = [];
       const failures: string[] = [];
       for (const object of await objectsOf(name)) {

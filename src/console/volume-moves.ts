@@ -22,26 +22,26 @@ export function consoleVolumeMoveRoutes(target: EngineAddress): ConsoleRoute[] {
     return pageJson(move);
   }
   return [
-    consoleRoute("look", "GET", "/api/pins", async ({ signal }) =>
+    consoleRoute("viewer", "GET", "/api/pins", async ({ signal }) =>
       pageJson(await call(target, { path: "/skein/v1/pins", signal })),
     ),
-    consoleRoute("look", "GET", "/api/volume-moves", async ({ signal }) =>
+    consoleRoute("viewer", "GET", "/api/volume-moves", async ({ signal }) =>
       pageJson(await call(target, { path: MOVES, signal })),
     ),
-    consoleRoute("look", "GET", "/api/volume-moves/:id", async ({ params: { id = "" }, signal }) =>
+    consoleRoute("viewer", "GET", "/api/volume-moves/:id", async ({ params: { id = "" }, signal }) =>
       pageJson(await call(target, { path: `${MOVES}/${encodeURIComponent(id)}`, signal })),
     ),
-    consoleRoute("own", "GET", "/api/services/:id/move/plan", async ({ params: { id = "" }, query, signal }) => {
+    consoleRoute("admin", "GET", "/api/services/:id/move/plan", async ({ params: { id = "" }, query, signal }) => {
       const names = ["slot", "node", "discardNested"];
       const path = pathOf(id, "/plan", Object.fromEntries(names.map((name) => [name, query.get(name) ?? ""])));
       return pageJson(await call(target, { path, signal, timeoutMs: 0 }));
     }),
-    consoleRoute("own", "POST", "/api/services/:id/move", ({ params: { id = "" }, body, user }) => {
+    consoleRoute("admin", "POST", "/api/services/:id/move", ({ params: { id = "" }, body, user }) => {
       const { slot, node, maxDowntime, verify, discardNested } = newMove(body, "");
       const consent = { ...(discardNested && { discardNested: "1" }) };
       return post(user, "move", pathOf(id, "", { slot: String(slot), node, maxDowntime, verify, ...consent }));
     }),
-    consoleRoute("own", "POST", "/api/volume-moves/:id/cancel", ({ params: { id = "" }, user }) =>
+    consoleRoute("admin", "POST", "/api/volume-moves/:id/cancel", ({ params: { id = "" }, user }) =>
       post(user, "cancel-move", `${MOVES}/${encodeURIComponent(id)}/cancel`),
     ),
   ];

@@ -112,11 +112,11 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
 
   /** Relays a topic to the tab, reconnecting as needed. Topics such as `usage@NODE` are watched on that node. */
   async function follow(topic: string, signal: AbortSignal): Promise<void> {
-    const [, own = topic, node] = /^(load|usage|containers|traffic:[^@]+)@([^@]+)$/.exec(topic) ?? [];
+    const [, local = topic, node] = /^(load|usage|containers|traffic:[^@]+)@([^@]+)$/.exec(topic) ?? [];
     const place: EngineAddress = node === undefined ? target : { kind: "node", via: target, node };
     while (!signal.aborted) {
       try {
-        for await (const line of lines(place, `/skein/v1/watch?${new URLSearchParams({ topic: own })}`, signal)) {
+        for await (const line of lines(place, `/skein/v1/watch?${new URLSearchParams({ topic: local })}`, signal)) {
           enqueue({ ...(node === undefined ? (line as object) : tableFields(line)), topic });
           await drained(signal);
         }

@@ -120,8 +120,8 @@ after(async () => {
 
 async function request<T>(stack: string, action: "compose" | "compare" | "deploy", body?: unknown): Promise<T> {
   const { route, params } = findRoute(stackRoutes(target), body ? "POST" : "GET", `/api/stacks/${stack}/${action}`);
-  assert.equal(route.role, "own");
-  const user = { name: "owner", from: "127.0.0.1", role: "own" } as never;
+  assert.equal(route.role, "admin");
+  const user = { name: "owner", from: "127.0.0.1", role: "admin" } as never;
   const reply = await route.handle({
     params,
     body,

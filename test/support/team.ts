@@ -13,7 +13,7 @@ export const PASSWORD = "correct horse battery";
 const files = join(import.meta.dirname, "../../dist/console");
 
 /**
- * The local account `vera` is a viewer and `anna` an owner. At the provider, `dora` is an operator and `nobody` has no
+ * The local account `vera` is a viewer and `anna` an admin. At the provider, `dora` is an operator and `nobody` has no
  * role.
  */
 export async function teamFor(socket: string) {
@@ -29,8 +29,8 @@ export async function teamFor(socket: string) {
   const users = join(dir, "users.yaml");
   const settings = {
     users: {
-      vera: { role: "look", password: hash },
-      anna: { role: "own", password: hash },
+      vera: { role: "viewer", password: hash },
+      anna: { role: "admin", password: hash },
       "dora@example.org": { role: "operate" },
     },
     oidc: { issuer, client, secret, scope: "openid email", name: "Example SSO" },

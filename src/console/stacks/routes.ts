@@ -31,11 +31,11 @@ function omissions({ services, networks, others }: StackComparison): string[] {
 export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
   const prepare = (name: string) => Promise.all([findDockerCli(), loadStack(target, name)]);
   const uploadRoute = (action: string, handle: Parameters<typeof consoleRoute>[3]): ConsoleRoute => ({
-    ...consoleRoute("own", "POST", `/api/stacks/:name/${action}`, handle),
+    ...consoleRoute("admin", "POST", `/api/stacks/:name/${action}`, handle),
     maxBodyBytes: MAX_UPLOAD_BYTES,
   });
   return [
-    consoleRoute("own", "GET", "/api/stacks/:name/compose", async ({ params: { name = "" }, signal }) => {
+    consoleRoute("admin", "GET", "/api/stacks/:name/compose", async ({ params: { name = "" }, signal }) => {
       const [cli, stack] = await prepare(name);
       if (stack.services.length === 0) throw notFound(`stack ${name} not found`);
       const file = stackFileOf(stack, !cli.isLegacy);

@@ -5,7 +5,7 @@
 import type { IncomingMessage } from "node:http";
 import type { Clock } from "../../base/time/clock.ts";
 import { forbidden, notFound, SkeinError } from "../../base/errors.ts";
-import { type Role, roleNames } from "../roles.ts";
+import type { Role } from "../roles.ts";
 import { type Authenticator, pageJson, openRoute } from "../routes.ts";
 import { Oidc } from "./oidc.ts";
 import { PasswordCheck } from "./passwords.ts";
@@ -63,7 +63,7 @@ export function teamAuthenticator({
 
   function openSession(identity: TeamIdentity, request: IncomingMessage): string {
     const role = roleIn(users.file, identity);
-    log(`${identity.name} from ${fromOf(request)} ${role ? `signed in with role ${roleNames[role]}` : "has no role"}`);
+    log(`${identity.name} from ${fromOf(request)} ${role ? `signed in with role ${role}` : "has no role"}`);
     if (!role)
       throw forbidden(`${identity.name} has no role; an administrator must assign one in the console's users file`);
     return cookie(SESSION, sessions.open(identity), "Strict");
@@ -143,7 +143,6 @@ export function teamAuthenticator({
       const role = identity && roleIn(users.file, identity);
       return role && { name: identity.name, from: fromOf(request), role };
     },
-    roleError: ({ name, role }, needed: Role) =>
-      `${name} has the role ${roleNames[role]}, but this action requires ${roleNames[needed]}`,
+    roleError: ({ name, role }, needed: Role) => `${name} has the role ${role}, but this action requires ${needed}`,
   };
 }

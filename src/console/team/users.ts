@@ -6,12 +6,16 @@ import { readFileSync, statSync } from "node:fs";
 import { parse } from "yaml";
 import { z } from "zod";
 import { invalid, messageOf } from "../../base/errors.ts";
-import { type Role, roleNames, roles } from "../roles.ts";
+import { type Role, roles } from "../roles.ts";
 import { parseHash } from "./passwords.ts";
 
+const aliases = new Map<unknown, Role>([
+  ["look", "viewer"],
+  ["own", "admin"],
+]);
 const role = z.preprocess(
-  (name) => roles.find((candidate) => roleNames[candidate] === name) ?? name,
-  z.enum(roles, { error: `expected one of ${Object.values(roleNames).join(", ")}` }),
+  (name) => aliases.get(name) ?? name,
+  z.enum(roles, { error: `expected one of ${roles.join(", ")}` }),
 );
 const hash = z.string().refine((text) => parseHash(text) !== undefined, {
   message: "expected a hash from skein console password",

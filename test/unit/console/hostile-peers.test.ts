@@ -39,7 +39,7 @@ function openTab(t: TestContext, path: string) {
   };
   const socket = Object.assign(events, { send, bufferedAmount: 0, terminate: t.mock.fn() });
   const clock = new VirtualClock(0);
-  serveTab(socket as never, { target: { kind: "unix", path }, clock, personOf: () => ({ role: "look" }) } as never);
+  serveTab(socket as never, { target: { kind: "unix", path }, clock, personOf: () => ({ role: "viewer" }) } as never);
   t.after(() => socket.emit("close"));
   socket.emit("message", '{"many":true}');
   return { socket, sent, clock };

@@ -17,7 +17,7 @@ import { HANG_TIMEOUT_MS } from "../../support/wait.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-console-"));
 const target = { kind: "unix", path: join(dir, "engine.sock") } as const;
-const user = { name: "anna", from: "192.0.2.1", role: "own" } as const;
+const user = { name: "anna", from: "192.0.2.1", role: "admin" } as const;
 const routes = engineRoutes({ target, clock: systemClock });
 const Labels = { "com.docker.stack.namespace": "shop" };
 const uses = (SecretID: string) => ({
@@ -140,7 +140,7 @@ const actions = [
 
 test("every action needs the admin role, and is audited with the user but without values", async () => {
   for (const [path, body, expected] of actions) {
-    assert.equal(findRoute(routes, "POST", path).route.role, "own", path);
+    assert.equal(findRoute(routes, "POST", path).route.role, "admin", path);
     audited = [];
     const response = await request(path, body);
     assert.deepEqual(
@@ -156,7 +156,7 @@ test("every action needs the admin role, and is audited with the user but withou
   assert.ok(writes.includes("DELETE /skein/v1/old-copies/m1/data?node=a%26b"));
   assert.ok(writes.includes("POST /skein/v1/old-copies/m1/restore?node=a&task=db.2"));
   assert.ok(!writes.some((write) => write.includes("force")));
-  assert.equal(findRoute(routes, "GET", "/api/configs/old/data").route.role, "own");
+  assert.equal(findRoute(routes, "GET", "/api/configs/old/data").route.role, "admin");
   assert.throws(() => findRoute(routes, "GET", "/api/secrets/old/data"), /no such page/);
 });
 
@@ -237,9 +237,9 @@ test("a viewer gets the reason of a failure without the container's output", () 
     'exit (1); health check exited with 2: "VALUE"',
     'exit (1); health check failed: "VALUE"',
   ];
-  const seenBy = (role: "look" | "logs") => JSON.stringify({ reasons }, replacerFor({ ...user, role }));
-  assert.doesNotMatch(seenBy("look"), /VALUE/);
-  assert.match(seenBy("look"), /health check exited with 2: hidden/);
+  const seenBy = (role: "viewer" | "logs") => JSON.stringify({ reasons }, replacerFor({ ...user, role }));
+  assert.doesNotMatch(seenBy("viewer"), /VALUE/);
+  assert.match(seenBy("viewer"), /health check exited with 2: hidden/);
   assert.equal(seenBy("logs"), JSON.stringify({ reasons }));
 });
 

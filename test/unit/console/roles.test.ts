@@ -32,7 +32,7 @@ function withCanaries(value: unknown, key = ""): unknown {
   return typeof value === "string" ? `A=canary-${key}` : value;
 }
 
-const lesserRoles = ["look", "logs", "operate"] as const;
+const lesserRoles = ["viewer", "logs", "operate"] as const;
 const labels = { users: "canary-label", error: "canary-label", "token: canary-name": "" };
 const errors = [
   'starting container failed: exec: "db -p canary": stat db -p canary: no such file or directory',
@@ -150,14 +150,14 @@ test("no response, error or event shows a hidden value to a lesser role", async 
     assert.match(rows, /failed to mount local volume: permission denied/);
   }
   for (const path of ["services/s", "events", "doctor", "networks/s/options", "nodes/s/containers"]) {
-    assert.equal((await requestAs("look", `/api/${path}`)).status, 200, path);
-    assert.match((await requestAs("own", `/api/${path}`)).text, /canary/, path);
+    assert.equal((await requestAs("viewer", `/api/${path}`)).status, 200, path);
+    assert.match((await requestAs("admin", `/api/${path}`)).text, /canary/, path);
   }
 });
 
 test("a search of the events does not confirm a hidden value", async () => {
-  assert.equal((await requestAs("look", "/api/events?about=canary")).text, "[]");
-  assert.equal(JSON.parse((await requestAs("look", "/api/events?about=DB+exec")).text).length, 1);
+  assert.equal((await requestAs("viewer", "/api/events?about=canary")).text, "[]");
+  assert.equal(JSON.parse((await requestAs("viewer", "/api/events?about=DB+exec")).text).length, 1);
 });
 
 test("the preview of a rollback marks a hidden argument that changes", () => {
@@ -193,7 +193,7 @@ test("CVE-2026-44848: no request falls through to the engine's plugin routes", a
 });
 
 test("a viewer opens no logs, and only an admin opens a terminal", async () => {
-  assert.match(await firstMessageAs("look", { channel: "c", open: "logs" }), /"end":"refused"/);
+  assert.match(await firstMessageAs("viewer", { channel: "c", open: "logs" }), /"end":"refused"/);
   for (const role of lesserRoles)
     assert.match(await firstMessageAs(role, { channel: "c", open: "terminal" }), /"end":"refused"/);
 });

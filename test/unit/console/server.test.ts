@@ -281,7 +281,7 @@ test("every route has a role: without a session only the page's own files, witho
       (await fetchFrom(readOnly, path, { method, body, headers: { authorization: "Bearer x" } })).status,
       401,
     );
-    if (role === "operate" || role === "own") {
+    if (role === "operate" || role === "admin") {
       const { status, body: words } = await fetchFrom(readOnly, path, { method, body, headers: { authorization } });
       assert.equal(status, 403, pattern);
       assert.match(words, /read-only; start it with skein console --change/);

@@ -22,7 +22,7 @@ test("the console waits for checks that take a minute", async (t) => {
 
   const { route, params } = findRoute(engineRoutes({ target, clock: systemClock }), "GET", "/api/doctor");
   assert.ok(route.role !== "anyone");
-  const user = { name: "anna", from: "192.0.2.1", role: "own" } as const;
+  const user = { name: "anna", from: "192.0.2.1", role: "admin" } as const;
   const query = new URLSearchParams();
   const response = await route.handle({ params, user, query, body: undefined, signal: t.signal, require: () => {} });
   assert.deepEqual(response.kind === "json" && response.value, { checks: [] });

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { WebSocket } from "ws";
-import { roleNames, roles } from "../../../src/console/roles.ts";
+import { roles } from "../../../src/console/roles.ts";
 import { roleForEdits, describeChange } from "../../../src/console/permissions.ts";
 import { identityFromClaims } from "../../../src/console/team/oidc.ts";
 import { hashPassword, PasswordCheck, parseHash } from "../../../src/console/team/passwords.ts";
@@ -42,7 +42,7 @@ let hash = "";
 const roster = (more = "") =>
   `users:\n${roles.map((role) => `  ${role}: { role: ${role}, password: "${hash}" }\n`).join("")}${more}` +
   `  dora@example.org: { role: operate }\n` +
-  `groups: { ops: own }\n` +
+  `groups: { ops: admin }\n` +
   `oidc: { issuer: "${provider.issuer}", client: ${provider.client}, secret: "${provider.secret}", scope: openid email groups }\n`;
 
 let written = 0;
@@ -72,7 +72,7 @@ before(async () => {
     dora: { email: "dora@example.org", email_verified: true },
     liar: { email: "dora@example.org", email_verified: false },
     olga: { groups: ["staff", "ops"] },
-    own: {},
+    admin: {},
   };
   provider = await identityProvider(known, [`https://127.0.0.1:${port}/signed-in`]);
   writeUsers(roster());
@@ -143,11 +143,11 @@ async function byProvider(name: string): Promise<Reply> {
 }
 
 test("the session cookie is host-only, Secure, HttpOnly and unusable from other origins", async () => {
-  const { cookies } = await fetchPath("/session", { method: "POST", body: { name: "look", password } });
+  const { cookies } = await fetchPath("/session", { method: "POST", body: { name: "viewer", password } });
   assert.match(cookies[0] ?? "", /^__Host-skein=[\w-]{43}; Path=\/; Secure; HttpOnly; SameSite=Strict$/);
   const cookie = pairOf(cookies[0]);
   assert.equal((await fetchPath("/api/about")).status, 401);
-  assert.deepEqual(JSON.parse((await fetchPath("/api/about", { headers: { cookie } })).body).role, "look");
+  assert.deepEqual(JSON.parse((await fetchPath("/api/about", { headers: { cookie } })).body).role, "viewer");
   const foreign: readonly Record<string, string>[] = [
     { cookie, origin: "https://other.example" },
     { cookie, "sec-fetch-site": "same-site", "sec-fetch-mode": "cors", "sec-fetch-dest": "empty" },
@@ -176,10 +176,7 @@ test("every route rejects insufficient roles before contacting the engine", asyn
       const body = route.method === "POST" ? {} : undefined;
       const { body: message, status } = await fetchPath(path, { method: route.method, body, headers: { cookie } });
       assert.equal(status, 403, `${role}: ${route.pattern}`);
-      assert.match(
-        message,
-        new RegExp(`${role} has the role ${roleNames[role]}, but this action requires ${roleNames[route.role]}`),
-      );
+      assert.match(message, new RegExp(`${role} has the role ${role}, but this action requires ${route.role}`));
       assert.deepEqual(done, []);
     }
   }
@@ -212,14 +209,14 @@ test("the required role depends on the edited fields, for plans and changes alik
   assert.deepEqual(done[1]?.body, { type: "service", action: "update", id: "s", attributes });
   assert.ok(!(await fetchPath("/api/services/web", { headers })).body.includes("secret"));
   assert.ok(
-    (await fetchPath("/api/services/web", { headers: { cookie: await signIn("own") } })).body.includes("secret"),
+    (await fetchPath("/api/services/web", { headers: { cookie: await signIn("admin") } })).body.includes("secret"),
   );
 });
 
 test("an operator neither rolls back nor restarts a job with zero replicas", async (t) => {
   const { Mode } = spec;
   t.after(() => Object.assign(spec, { Mode }));
-  const statusOf = async (role: "operate" | "own", act: string) => {
+  const statusOf = async (role: "operate" | "admin", act: string) => {
     const request = { method: "POST", headers: { cookie: await signIn(role) }, body: { act } };
     return (await fetchPath("/api/services/web/apply", request)).status;
   };
@@ -227,7 +224,7 @@ test("an operator neither rolls back nor restarts a job with zero replicas", asy
     Object.assign(spec, { Mode: { ReplicatedJob: { TotalCompletions } } });
     for (const act of ["rollback", "force"]) {
       assert.deepEqual(
-        [await statusOf("operate", act), await statusOf("own", act)],
+        [await statusOf("operate", act), await statusOf("admin", act)],
         [TotalCompletions ? 200 : 403, 200],
       );
     }
@@ -251,9 +248,9 @@ test("an operator runs a job, unless it has zero replicas like a restore", async
 
 test("the required role and the audit description of a change", () => {
   assert.equal(roleForEdits("services", [{ path: ["Mode", "Replicated", "Replicas"] }]), "operate");
-  assert.equal(roleForEdits("services", [{ path: ["Name"] }]), "own");
+  assert.equal(roleForEdits("services", [{ path: ["Name"] }]), "admin");
   assert.equal(roleForEdits("nodes", [{ path: ["Availability"] }]), "operate");
-  assert.equal(roleForEdits("nodes", [{ path: ["Availability"] }, { path: ["Role"] }]), "own");
+  assert.equal(roleForEdits("nodes", [{ path: ["Availability"] }, { path: ["Role"] }]), "admin");
   const env = { path: ["TaskTemplate", "ContainerSpec", "Env"], from: ["A=secret"], to: ["A=other"] };
   assert.equal(
     describeChange([env, { path: ["Role"], from: "worker", to: "manager" }]),
@@ -269,7 +266,7 @@ test("CVE-2024-29296: a sign-in with an unknown name hashes the password too, so
     },
   }).enable();
   try {
-    for (const name of ["own", "unknown", "dora@example.org"]) {
+    for (const name of ["admin", "unknown", "dora@example.org"]) {
       hashes = 0;
       await fetchPath("/session", { method: "POST", body: { name, password: "wrong wrong wrong" } });
       assert.equal(hashes, 1, name);
@@ -283,30 +280,30 @@ test("CVE-2024-29296: a sign-in with an unknown name hashes the password too, so
 test("a wrong password is indistinguishable from a wrong name; ten failures block the address", async () => {
   const wrong = (name: string) =>
     fetchPath("/session", { method: "POST", body: { name, password: "wrong wrong wrong" } });
-  const [known, unknown] = [await wrong("own"), await wrong("nobody")];
+  const [known, unknown] = [await wrong("admin"), await wrong("nobody")];
   assert.deepEqual([known.status, unknown.status], [401, 401]);
   assert.equal(known.body, unknown.body);
   for (const name of ["dora@example.org", "__proto__", "constructor", ""])
     assert.equal((await wrong(name)).status, 401, name);
-  for (let n = 0; n < 4; n++) await wrong("own");
-  const late = await fetchPath("/session", { method: "POST", body: { name: "own", password } });
+  for (let n = 0; n < 4; n++) await wrong("admin");
+  const late = await fetchPath("/session", { method: "POST", body: { name: "admin", password } });
   assert.equal(late.status, 503, "also with the right one");
   assert.match(late.body, /try again in 10 min/);
   clock.advance(10 * 60_000);
-  await signIn("own");
+  await signIn("admin");
 });
 
 test("sessions end on idle timeout, maximum age and removal of the user, which also closes open tabs", async () => {
   const status = async (cookie: string) => (await fetchPath("/api/about", { headers: { cookie } })).status;
   const hour = 3_600_000;
-  const cookie = await signIn("look");
+  const cookie = await signIn("viewer");
   for (let n = 0; n < 15; n++) {
     clock.advance(11 * hour);
     assert.equal(await status(cookie), 200, "use renews it");
   }
   clock.advance(11 * hour);
   assert.equal(await status(cookie), 401, "a session expires after seven days");
-  const idle = await signIn("look");
+  const idle = await signIn("viewer");
   clock.advance(12 * hour);
   assert.equal(await status(idle), 401);
 
@@ -326,8 +323,8 @@ test("sessions end on idle timeout, maximum age and removal of the user, which a
   assert.equal(await status(removed), 401);
   clock.advance(10_000);
   assert.equal(await closed, 4401);
-  writeUsers("users: { own: { role: king } }");
-  await signIn("own");
+  writeUsers("users: { admin: { role: king } }");
+  await signIn("admin");
   writeUsers(roster());
 });
 
@@ -339,8 +336,8 @@ test("with OIDC, only a verified address or a group grants a role", async () => 
   const dora = await byProvider("dora");
   assert.deepEqual([dora.status, dora.location], [303, "/"]);
   assert.equal(await roleOf(dora), "operate");
-  assert.equal(await roleOf(await byProvider("olga")), "own");
-  for (const name of ["liar", "own"]) {
+  assert.equal(await roleOf(await byProvider("olga")), "admin");
+  for (const name of ["liar", "admin"]) {
     const refused = await byProvider(name);
     assert.equal(refused.cookies.length, 0, name);
   }
@@ -365,11 +362,11 @@ test("an OIDC callback works only once, and only in the browser that started the
 });
 
 test("user-editable claims grant no role", () => {
-  const identity = identityFromClaims({ sub: "17", preferred_username: "own", email: "dora@example.org" }, "groups");
-  assert.deepEqual(identity, { by: "oidc", name: "own (17)", names: ["17"], groups: [] });
+  const identity = identityFromClaims({ sub: "17", preferred_username: "admin", email: "dora@example.org" }, "groups");
+  assert.deepEqual(identity, { by: "oidc", name: "admin (17)", names: ["17"], groups: [] });
   const file = parseUsers(roster(), "users.yaml");
   assert.equal(
-    roleIn(file, { by: "oidc", name: "own", names: ["own"], groups: ["constructor"] }),
+    roleIn(file, { by: "oidc", name: "admin", names: ["admin"], groups: ["constructor"] }),
     undefined,
     "a local account",
   );
@@ -379,8 +376,8 @@ test("user-editable claims grant no role", () => {
 test("an invalid users file is rejected with the path of the error", () => {
   for (const [text, why] of [
     ["users: { a: { role: root } }", /users\.a\.role/],
-    ["users: { a: { role: own, password: plain } }", /users\.a\.password: .*skein console password/],
-    ["users: { a: { role: own } }", /no user can sign in/],
+    ["users: { a: { role: admin, password: plain } }", /users\.a\.password: .*skein console password/],
+    ["users: { a: { role: admin } }", /no user can sign in/],
     ["", /no user can sign in/],
     ["people: {}", /people/],
     ["users: [", /users.yaml/],
@@ -430,12 +427,12 @@ test("the users file accepts viewer and admin as well as look and own", () => {
     assert.equal(file.groups.g, file.users.a?.role);
     return roleIn(file, { by: "password", name: "a", hash });
   };
-  assert.deepEqual(["viewer", "look", "admin", "own"].map(roleOf), ["look", "look", "own", "own"]);
+  assert.deepEqual(["viewer", "look", "admin", "own"].map(roleOf), ["viewer", "viewer", "admin", "admin"]);
   assert.throws(() => roleOf("root"), /users\.a\.role: expected one of viewer, logs, operate, admin/);
 });
 
 test("a session has no role once its user's password has changed", () => {
   const file = parseUsers(`users: { a: { role: admin, password: "${hash}" } }`, "users.yaml");
-  assert.equal(roleIn(file, { by: "password", name: "a", hash }), "own");
+  assert.equal(roleIn(file, { by: "password", name: "a", hash }), "admin");
   assert.equal(roleIn(file, { by: "password", name: "a", hash: "an earlier hash" }), undefined);
 });
