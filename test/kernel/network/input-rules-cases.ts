@@ -107,6 +107,18 @@ function iptablesCases(variant: string): InputCase[] {
       problem: /^the rule `-s 10.0.1.0.255.0.255.0 .* published port 5353\/tcp, /,
     },
     {
+      name: "a mark that the input chain sets locks out nobody, and is reported",
+      commands: rules(
+        `-A INPUT -s ${friend} -p tcp -j MARK --set-mark 1`,
+        `-A INPUT -s ${stranger} -p udp --dport ${PORT} -j DROP`,
+        `-A INPUT ${TCP} -m mark --mark 1/1 -j ACCEPT`,
+        `-A INPUT ${TCP} -j DROP`,
+      ),
+      closed: ["udp stranger dropped"],
+      differs: true,
+      problem: /^the rule `.*--mark 0x1.0x1 -j ACCEPT` .* published port 5353\/tcp, [^\n]*\n$/,
+    },
+    {
       name: "a match without an equivalent closes nothing, and is reported",
       commands: rules(
         `-A INPUT -s ${friend} ${TCP} -m time --datestop 2001-01-01 -j ACCEPT`,
@@ -179,6 +191,26 @@ const nftCases: InputCase[] = [
     closed: [],
     differs: true,
   },
+  {
+    name: "nftables: a mark from the start of prerouting counts, and so does one for another port",
+    commands: nft(`table ip filter {
+      chain early { type filter hook prerouting priority mangle; ip saddr ${friend} meta mark set 1; }
+      ${input("accept", `tcp dport 22 meta mark set 1\nmeta mark 1 accept\ntcp dport ${PORT} drop`)}
+    }`),
+    closed: ["tcp stranger dropped"],
+  },
+  ...Object.entries({
+    "the input chain of another table": `iptables-nft -t mangle -A INPUT -s ${friend} -j CONNMARK --set-mark 1`,
+    "a late prerouting chain": nft(`table ip filter {
+      chain late { type filter hook prerouting priority 0; ip saddr ${friend} jump { ct mark set 1; }; }
+    }`),
+  }).map(([place, marking]) => ({
+    name: `nftables: a mark from ${place} locks out nobody, and is reported`,
+    commands: `${marking}\n${nft(`table ip filter { ${input("accept", `tcp dport ${PORT} ct mark != 1 drop`)}\n}`)}`,
+    closed: [],
+    differs: true,
+    problem: /^the rule `tcp dport 5353 ct mark != 0x0+1 drop` /,
+  })),
   {
     name: "nftables: a rule about sockets is reported, and the others apply",
     commands: nft(`table ip filter {

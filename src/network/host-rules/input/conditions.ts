@@ -2,6 +2,7 @@
  * Partially evaluates an input rule for one published port, as a process on the host would meet it. What depends on the
  * client remains, for the kernel to evaluate. Pure.
  */
+import { memoize } from "../../../base/collections/memo.ts";
 import { allMatch, anyMatch, type InputMatch, negated } from "../input-matches.ts";
 import type { InputPort, InputRule, InputTable } from "./types.ts";
 
@@ -120,3 +121,15 @@ export function residueOf(rule: InputRule, { sets }: InputTable, packet: PortPac
   const match = rule.match.replace(tcpFlags, ofFlags).replace(condition, ofCondition).replace(/ +/g, " ").trim();
   return canMatch ? { match, namesPort, picksClients } : undefined;
 }
+
+const markTest =
+  /(?:\S+ \S+ \. )*(?:meta|ct) mark(?: \. \S+ \S+| [&|^] \S+)*(?: [!=<>]=?)? (?:\{[^}]*\}|\S+(?: [./] \S+)*)/g;
+
+/** Returns the table with the rules that test a mark as partial ones. */
+export const withUnknownMarks = memoize((table: InputTable): InputTable => {
+  const withoutTest = (rule: InputRule): InputRule => {
+    const match = rule.match.replace(markTest, "").trim();
+    return match === rule.match ? rule : { ...rule, match, isPartial: true };
+  };
+  return { ...table, chains: new Map([...table.chains].map(([name, rules]) => [name, rules.map(withoutTest)])) };
+});

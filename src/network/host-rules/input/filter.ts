@@ -47,7 +47,8 @@ function loadable(table: InputTable): InputTable {
     const sets = new Map<string, TablePart>();
     const lines = rules.map((rule) => {
       const isJump = rule.verdict === "jump" || rule.verdict === "goto";
-      return copyOf(table, { rule: isJump ? { ...rule, verdict: "return" } : rule, match: rule.match }, sets);
+      const tried: InputRule = isJump || rule.verdict === "mark" ? { ...rule, verdict: "return" } : rule;
+      return copyOf(table, { rule: tried, match: rule.match }, sets);
     });
     return loadFailure([...sets.values(), baseChain("rules", "filter", "prerouting", FILTER, lines)]) !== undefined;
   };

@@ -195,6 +195,9 @@ const verdicts: Readonly<Record<string, InputRule["verdict"]>> = {
   REJECT: "reject",
   RETURN: "return",
   TARPIT: "drop",
+  MARK: "mark",
+  CONNMARK: "mark",
+  HMARK: "mark",
 };
 
 function translateRule(rule: IptablesRule, { chains }: FilterTable, context: Translating): InputRule | undefined {

@@ -56,6 +56,12 @@ const bookkeeping = new RegExp(
 /** Conditions that need the input hook, an object of the original table, or an iptables extension. */
 const foreign =
   /(?:^| )(?:xt match \S+|(?:limit|quota|ct count) name \S+|(?:socket|meta sk[ug]id|meta cgroup) .*|#.*)/g;
+const markStatement = /(?:^| )(?:(?:meta|ct) mark set |xt target "?(?:CONN|H)?MARK\b)/;
+/** Prerouting chains up to the priority `mangle` run before the copied rules, which therefore see their marks. */
+const lateChain =
+  /(?<=^\tchain )\S+(?= \{\n(?:\t\tcomment .*\n)?.* hook prerouting priority (?!raw|mangle(?:;| -)|-1[5-9]\d|-[2-9]\d\d))/gm;
+/** No real chain has a space in its name. */
+const LATE_MARKS = "late marks";
 const verdictAtEnd = /^(?:(.*) )?(accept|drop|return|reject(?= with |$)|jump|goto|queue|synproxy)(?: ([^"]*))?$/;
 /** The key of a verdict map: fields of one to four words, which may be concatenated. */
 const FIELD = String.raw`(?:ct (?:original|reply) (?:ip6? )?\S+|fib [a-z. ]+? type|(?:ip6?|tcp|udp|sctp|th|meta|ct|ether|icmp|icmpv6) \S+|\S+)`;
@@ -100,6 +106,11 @@ export function inputOfNft(name: string, listing: string): InputTable {
         nesting.push(inner);
         chains.set(inner, []);
       }
+      const markAt = text.search(markStatement);
+      if (markAt >= 0) {
+        const match = text.slice(0, markAt).replace(bookkeeping, "").trim();
+        into?.push({ match, verdict: "mark", argument: "", isPartial: false, chain, text });
+      }
       for (const rule of expanded(byInterfaceName(text.replace(bookkeeping, "").replace(/\{$/, inner).trim()))) {
         const [, conditions = "", word, argument = ""] = verdictAtEnd.exec(rule) ?? [];
         if (!word) continue;
@@ -112,15 +123,24 @@ export function inputOfNft(name: string, listing: string): InputTable {
       }
     }
   }
-  const reached = new Set(hooks.map((hook) => hook.name));
-  for (const chain of reached) for (const { argument } of chains.get(chain) ?? []) reached.add(argument);
-  const used = [...chains].filter(([chain]) => reached.has(chain));
+  function reachedFrom(starts: readonly string[]): [string, InputRule[]][] {
+    const reached = new Set(starts);
+    for (const chain of reached) for (const { argument } of chains.get(chain) ?? []) reached.add(argument);
+    return [...chains].filter(([chain]) => reached.has(chain));
+  }
+  const used = reachedFrom(hooks.map((hook) => hook.name));
+  const lateMarks = reachedFrom(listing.match(lateChain) ?? []).flatMap(([, rules]) =>
+    rules.filter(({ verdict }) => verdict === "mark"),
+  );
   const usedSets = new Set(used.flatMap(([, rules]) => rules).flatMap(({ match }) => match.match(/(?<=@)\S+/g) ?? []));
   return {
     name,
     families: name.startsWith("ip ") ? [4] : name.startsWith("ip6 ") ? [6] : [4, 6],
-    hooks: hooks.map(({ name: chain, policy }) => ({ chain, dropsByPolicy: policy === "drop" })),
-    chains: new Map(used),
+    hooks: [
+      { chain: LATE_MARKS, dropsByPolicy: false },
+      ...hooks.map(({ name: chain, policy }) => ({ chain, dropsByPolicy: policy === "drop" })),
+    ],
+    chains: new Map([...used, [LATE_MARKS, lateMarks]]),
     sets: new Map([...sets].filter(([set]) => usedSets.has(set))),
   };
 }

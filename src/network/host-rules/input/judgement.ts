@@ -5,7 +5,7 @@
  * the default denial of a table in which no rule accepts the port by name: banning one client must not close a site.
  * The default denial is the policy, and every drop or rejection that picks neither the port nor certain clients.
  */
-import { type PortPacket, residueOf } from "./conditions.ts";
+import { type PortPacket, residueOf, withUnknownMarks } from "./conditions.ts";
 import type { InputPort, InputRule, InputTable } from "./types.ts";
 
 export interface JudgingRule {
@@ -35,19 +35,27 @@ export interface Judgement {
 const denies = ({ verdict }: InputRule) => verdict === "drop" || verdict === "reject";
 const jumps = ({ verdict }: InputRule) => verdict === "jump" || verdict === "goto";
 
-/** The verdicts of the rules that name the port. */
-function verdictsByName(table: InputTable, packet: PortPacket): Set<InputRule["verdict"]> {
-  const verdicts = new Set<InputRule["verdict"]>();
+const decides = (rule: InputRule) => denies(rule) || rule.verdict === "accept";
+
+interface ReachedRule {
+  readonly rule: InputRule;
+  readonly namesPort: boolean;
+}
+
+/** The rules that can match the packet. */
+function reachedRules(table: InputTable, packet: PortPacket): ReachedRule[] {
+  const found: ReachedRule[] = [];
   const reached = new Set(table.hooks.map(({ chain }) => chain));
   for (const name of reached) {
     // libvirt's rules open its DNS server to its guests, and are not the operator's.
     for (const rule of /libvirt/i.test(name) ? [] : (table.chains.get(name) ?? [])) {
       const residue = residueOf(rule, table, packet);
-      if (residue && jumps(rule)) reached.add(rule.argument);
-      else if (residue?.namesPort && rule.verdict !== "return") verdicts.add(rule.verdict);
+      if (!residue) continue;
+      if (jumps(rule)) reached.add(rule.argument);
+      found.push({ rule, namesPort: residue.namesPort });
     }
   }
-  return verdicts;
+  return found;
 }
 
 interface Reading {
@@ -75,7 +83,7 @@ function rulesOfHook(table: InputTable, hook: InputTable["hooks"][number], readi
     known.set(key, rules);
     for (const rule of table.chains.get(chain) ?? []) {
       const residue = residueOf(rule, table, packet);
-      if (!residue) continue;
+      if (!residue || rule.verdict === "mark") continue;
       const { match } = residue;
       // The undecided condition of a partial rule may pick clients, as one on their country does.
       const picks = isPicked || residue.namesPort || residue.picksClients || rule.isPartial;
@@ -108,9 +116,14 @@ function denialsIn(rules: readonly JudgingRule[], seen = new Set<readonly Judgin
 
 function judge(all: readonly InputTable[], port: InputPort): Judgement {
   const first = { ...port, isFirst: true };
-  const tables = all
+  const reached = all
     .filter(({ families }) => families.includes(port.family))
-    .map((table) => ({ table, verdicts: verdictsByName(table, first) }));
+    .map((table) => ({ table, rules: reachedRules(table, first) }));
+  const isMarked = reached.some(({ rules }) => rules.some(({ rule }) => rule.verdict === "mark"));
+  const tables = reached.map(({ table, rules }) => ({
+    table: isMarked ? withUnknownMarks(table) : table,
+    verdicts: new Set(rules.flatMap(({ rule, namesPort }) => (namesPort && decides(rule) ? rule.verdict : []))),
+  }));
   const chains: JudgingChain[] = [];
   const undecided: Judgement["undecided"][number][] = [];
   for (const { table, verdicts } of tables.some(({ verdicts }) => verdicts.size > 0) ? tables : []) {

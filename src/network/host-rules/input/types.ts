@@ -4,7 +4,8 @@ import type { Family } from "../../../base/net/address.ts";
 export interface InputRule {
   /** The conditions. "" matches every packet. */
   readonly match: string;
-  readonly verdict: "accept" | "drop" | "reject" | "return" | "jump" | "goto";
+  /** A rule that sets a mark is never copied, because the mark could reroute a packet that is forwarded. */
+  readonly verdict: "accept" | "drop" | "reject" | "return" | "jump" | "goto" | "mark";
   /** The chain of a jump or goto, or the `with …` of a rejection. */
   readonly argument: string;
   /** Whether the rule has further conditions, which cannot be evaluated outside its own chain. */
@@ -26,7 +27,7 @@ export interface InputTable {
   /** Such as "inet filter" or "iptables-legacy filter". */
   readonly name: string;
   readonly families: readonly Family[];
-  /** The chains on the input hook. */
+  /** The chains on the input hook, and those that only set marks on the way there. */
   readonly hooks: readonly { readonly chain: string; readonly dropsByPolicy: boolean }[];
   readonly chains: ReadonlyMap<string, readonly InputRule[]>;
   readonly sets: ReadonlyMap<string, InputSet>;
