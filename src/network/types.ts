@@ -504,7 +504,7 @@ export interface NetworkControllerOptions {
 /** A rule of the host's firewall that has another effect than under Docker, or that decides the path of the mesh. */
 export interface FirewallDifference {
   readonly code:
-    | `firewall-${"bypassed" | "ipv6" | "mesh-path" | "overruled" | "stricter" | "undecided"}`
+    | `firewall-${"bypassed" | "ipv6" | "jump" | "mesh-path" | "overruled" | "stricter" | "undecided"}`
     | "check-failed";
   readonly what: string;
 }

@@ -245,6 +245,7 @@ export const trackedKinds = {
     "warn",
     "Restrict the port by address or interface, or repeat the rule in DOCKER-USER, where every match works.",
   ),
+  "firewall-jump": kind("forwarding", "warn", "Name the port in the rules that accept or drop it, too."),
   "firewall-mesh-path": kind("forwarding", "info", ""),
   "vxlan-stranger": kind(
     "host",

@@ -84,6 +84,23 @@ function iptablesCases(variant: string): InputCase[] {
       closed: [],
       differs: true,
     },
+    ...["-A office -j DROP", "-P INPUT DROP"].map((denial) => ({
+      name: `an allow-list behind a jump is reported: ${denial}`,
+      commands: rules("-N office", `-A office -s ${friend} -j ACCEPT`, `-A INPUT ${TCP} -j office`, denial),
+      closed: [],
+      differs: true,
+      problem: /^the rule `.*-j office` in chain INPUT .* is a jump, .* published port 5353\/tcp stays open [^\n]*\n$/,
+    })),
+    {
+      name: "an allow-list behind a jump applies once it names the port",
+      commands: rules(
+        "-N office",
+        `-A office -s ${friend} -j ACCEPT`,
+        `-A office ${TCP} -j DROP`,
+        `-A INPUT ${TCP} -j office`,
+      ),
+      closed: ["tcp stranger dropped"],
+    },
     {
       name: "a final rejection is a default denial",
       commands: rules(

@@ -120,12 +120,28 @@ export class InputFilter {
       const what = `failed to apply the firewall's input rules; published ports are open to every client: ${this.#failure}`;
       return [{ code: "check-failed", what }];
     }
-    const uses = this.#ports.flatMap((port) => this.#judge(port).undecided.map((found) => ({ ...found, port })));
+    return [
+      ...this.#portsByRule("undecided").map(
+        ({ rule, ports }): FirewallDifference => ({
+          code: "firewall-undecided",
+          what: `the rule ${rule} cannot be evaluated for published port ${ports}, so clients that it would keep out may connect`,
+        }),
+      ),
+      ...this.#portsByRule("ignoredJumps").map(
+        ({ rule, ports }): FirewallDifference => ({
+          code: "firewall-jump",
+          what: `the rule ${rule} is a jump, which names no port, so published port ${ports} stays open to clients that it would keep out`,
+        }),
+      ),
+    ];
+  }
+
+  #portsByRule(list: "undecided" | "ignoredJumps"): { rule: string; ports: string }[] {
+    const uses = this.#ports.flatMap((port) => this.#judge(port)[list].map((found) => ({ ...found, port })));
     const byRule = Map.groupBy(uses, ({ table, rule }) => `\`${rule.text}\` in chain ${rule.chain} of table ${table}`);
-    return [...byRule].map(([rule, same]) => {
-      const ports = shown([...new Set(same.map(({ port }) => `${port.port}/${port.protocol}`))]);
-      const what = `the rule ${rule} cannot be evaluated for published port ${ports}, so clients that it would keep out may connect`;
-      return { code: "firewall-undecided", what };
-    });
+    return [...byRule].map(([rule, same]) => ({
+      rule,
+      ports: shown([...new Set(same.map(({ port }) => `${port.port}/${port.protocol}`))]),
+    }));
   }
 }

@@ -25,11 +25,18 @@ export interface JudgingChain {
   readonly denial: InputRule;
 }
 
+export interface RuleInTable {
+  readonly table: string;
+  readonly rule: InputRule;
+}
+
 export interface Judgement {
   /** Empty if every client may connect. */
   readonly chains: readonly JudgingChain[];
   /** The partial rules that could restrict the port further. */
-  readonly undecided: readonly { readonly table: string; readonly rule: InputRule }[];
+  readonly undecided: readonly RuleInTable[];
+  /** The jumps for the port that would close it to all but certain clients, if a jump named a port. */
+  readonly ignoredJumps: readonly RuleInTable[];
 }
 
 const denies = ({ verdict }: InputRule) => verdict === "drop" || verdict === "reject";
@@ -37,24 +44,37 @@ const jumps = ({ verdict }: InputRule) => verdict === "jump" || verdict === "got
 
 const decides = (rule: InputRule) => denies(rule) || rule.verdict === "accept";
 
-interface ReachedRule {
+/** What the jumps on the way to a rule have picked. */
+interface RulePath {
+  /** The first jump for the port alone. */
+  readonly jump: InputRule | undefined;
+  readonly picksClients: boolean;
+}
+
+interface ReachedRule extends RulePath {
   readonly rule: InputRule;
   readonly namesPort: boolean;
 }
 
-/** The rules that can match the packet. */
+/** The rules, other than jumps, that can match the packet. */
 function reachedRules(table: InputTable, packet: PortPacket): ReachedRule[] {
   const found: ReachedRule[] = [];
-  const reached = new Set(table.hooks.map(({ chain }) => chain));
-  for (const name of reached) {
+  const seen = new Set<string>();
+  function visit(chain: string, path: RulePath): void {
+    const key = `${chain} ${path.picksClients} ${path.jump?.text}`;
     // libvirt's rules open its DNS server to its guests, and are not the operator's.
-    for (const rule of /libvirt/i.test(name) ? [] : (table.chains.get(name) ?? [])) {
+    if (seen.has(key) || /libvirt/i.test(chain)) return;
+    seen.add(key);
+    for (const rule of table.chains.get(chain) ?? []) {
       const residue = residueOf(rule, table, packet);
       if (!residue) continue;
-      if (jumps(rule)) reached.add(rule.argument);
-      found.push({ rule, namesPort: residue.namesPort });
+      const { namesPort } = residue;
+      const picksClients = path.picksClients || residue.picksClients;
+      if (jumps(rule)) visit(rule.argument, { jump: path.jump ?? (namesPort ? rule : undefined), picksClients });
+      else found.push({ rule, namesPort, jump: path.jump, picksClients });
     }
   }
+  for (const { chain } of table.hooks) visit(chain, { jump: undefined, picksClients: false });
   return found;
 }
 
@@ -114,6 +134,12 @@ function denialsIn(rules: readonly JudgingRule[], seen = new Set<readonly Judgin
   return rules.flatMap(({ rule, inner }) => (inner ? denialsIn(inner, seen) : denies(rule) ? rule : []));
 }
 
+function hasDefaultDenial(table: InputTable, packet: PortPacket): boolean {
+  const denials = (deniesByDefault: boolean) =>
+    table.hooks.flatMap((hook) => denialsIn(rulesOfHook(table, hook, { packet, deniesByDefault, isStrict: false })));
+  return new Set(denials(true)).size > new Set(denials(false)).size;
+}
+
 function judge(all: readonly InputTable[], port: InputPort): Judgement {
   const first = { ...port, isFirst: true };
   const reached = all
@@ -122,11 +148,20 @@ function judge(all: readonly InputTable[], port: InputPort): Judgement {
   const isMarked = reached.some(({ rules }) => rules.some(({ rule }) => rule.verdict === "mark"));
   const tables = reached.map(({ table, rules }) => ({
     table: isMarked ? withUnknownMarks(table) : table,
+    rules,
     verdicts: new Set(rules.flatMap(({ rule, namesPort }) => (namesPort && decides(rule) ? rule.verdict : []))),
   }));
   const chains: JudgingChain[] = [];
-  const undecided: Judgement["undecided"][number][] = [];
-  for (const { table, verdicts } of tables.some(({ verdicts }) => verdicts.size > 0) ? tables : []) {
+  const undecided: RuleInTable[] = [];
+  const isNamed = tables.some(({ verdicts }) => verdicts.size > 0);
+  const ignoredJumps = tables.flatMap(({ table, rules, verdicts }) => {
+    const jumpTo = (test: (found: ReachedRule) => boolean) => rules.find((found) => found.jump && test(found))?.jump;
+    const closing = !isNamed && jumpTo(({ rule, picksClients }) => denies(rule) && !picksClients);
+    const allowing = jumpTo(({ rule, picksClients }) => rule.verdict === "accept" && picksClients);
+    const rule = closing || (allowing && !verdicts.has("accept") && hasDefaultDenial(table, first) && allowing);
+    return rule ? { table: table.name, rule } : [];
+  });
+  for (const { table, verdicts } of isNamed ? tables : []) {
     const reading = { packet: first, deniesByDefault: verdicts.has("accept"), isStrict: false };
     for (const hook of table.hooks) {
       const rulesWith = (more: Partial<Reading>) => rulesOfHook(table, hook, { ...reading, ...more });
@@ -138,7 +173,7 @@ function judge(all: readonly InputTable[], port: InputPort): Judgement {
       chains.push({ table, chain: hook.chain, denial, rules: rulesWith({ packet: { ...port, isFirst: false } }) });
     }
   }
-  return { chains, undecided };
+  return { chains, undecided, ignoredJumps };
 }
 
 /** Returns a function that judges ports. Those that no rule distinguishes get the same object. */
