@@ -211,7 +211,7 @@ async function throughput(circumstance: string): Promise<void> {
   }
 }
 
-/** Without hardware AES, the ratio to the plaintext overlay reflects the kernel's cipher more than the engines. */
+/** Few short rounds suffice on a clock that counts instructions, and each takes many times as long in real time. */
 async function encrypted(): Promise<void> {
   const make = async (pair: Pair, over: "encrypted" | "wireguard", option: string) => {
     const { near, far, on } = ends[over];
@@ -222,17 +222,19 @@ async function encrypted(): Promise<void> {
   for (const pair of [ours, theirs]) await make(pair, "encrypted", "encrypted");
   await make(ours, "wireguard", "encrypted=wireguard");
   await delay(5_000);
-  const seconds = 4;
+  const seconds = 1;
   const rates = new Map<string, number[]>();
   /** Returns the machine's CPU seconds per gigabyte, which cover both hosts and iperf3, and records the rate in Mb/s. */
-  const measure = (pair: Pair, over: keyof typeof ends) => async () => {
+  const measure = async (pair: Pair, over: keyof typeof ends) => {
     const { near, far, on } = ends[over];
     const target = await addressOf(pair.b, far ?? "", on);
     const flowEnds = { near: await command(pair.a, near, []), far: await command(pair.b, far, []), target };
-    const before = machineCpuMs();
-    const gigabits = await measureFlow(flowEnds, 1, seconds);
-    rates.set(pair.a + over, [...(rates.get(pair.a + over) ?? []), gigabits * 1000]);
-    return (machineCpuMs() - before) / 1000 / ((gigabits * seconds) / 8);
+    return async () => {
+      const before = machineCpuMs();
+      const gigabits = await measureFlow(flowEnds, 1, seconds);
+      rates.set(pair.a + over, [...(rates.get(pair.a + over) ?? []), gigabits * 1000]);
+      return (machineCpuMs() - before) / 1000 / ((gigabits * seconds) / 8);
+    };
   };
   const cases = [
     ["WireGuard, against Docker's ESP", "wireguard", "encrypted"],
@@ -241,11 +243,11 @@ async function encrypted(): Promise<void> {
   ] as const;
   const [wireguard, esp, dockerEsp, plain, dockerPlain] = await inTurns(
     5,
-    measure(ours, "wireguard"),
-    measure(ours, "encrypted"),
-    measure(theirs, "encrypted"),
-    measure(ours, "overlay"),
-    measure(theirs, "overlay"),
+    await measure(ours, "wireguard"),
+    await measure(ours, "encrypted"),
+    await measure(theirs, "encrypted"),
+    await measure(ours, "overlay"),
+    await measure(theirs, "overlay"),
   );
   for (const [title, mine, docker] of cases) {
     const goal = mine === "overlay" ? undefined : "≥ 1";

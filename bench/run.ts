@@ -67,10 +67,17 @@ async function here(script: string, args: readonly string[]) {
   }
 }
 
-/** Runs a benchmark on Debian's kernel in user mode. Only its output comes back, and its /dev has no stdout. */
+/**
+ * Runs a benchmark on Debian's kernel under QEMU, whose clock counts instructions and so ignores this machine's load. Only
+ * its output comes back. Nothing there loads the AES-NI driver, without which ESP would be unfairly slow.
+ */
 async function inMachine(script: string, args: readonly string[]) {
-  const line = `SKEIN_LAB_DOCKERD=${env.SKEIN_LAB_DOCKERD} SKEIN_BENCH_FIGURES=/proc/self/fd/1 bin/node bench/${script}.ts ${args.join(" ")}`;
-  const machine = ["bin/setup", "vm", "--user-mode", "--", line];
+  const lines = [
+    `export SKEIN_LAB_DOCKERD=${env.SKEIN_LAB_DOCKERD} SKEIN_BENCH_FIGURES=/tmp/figures`,
+    "trap 'cat /tmp/figures' EXIT",
+    `modprobe aesni_intel && bin/node bench/${script}.ts ${args.join(" ")}`,
+  ];
+  const machine = ["bin/setup", "vm", "--", lines.join("\n")];
   const { status, taken } = await run(machine, env, (text) => text.startsWith('{"name":'));
   return { status, figures: parsed(taken) };
 }
