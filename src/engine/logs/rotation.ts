@@ -37,3 +37,12 @@ export function rotationOf(log: LogConfig): Rotation {
     compress: parseBool(options.compress || String(bounded)) ?? false,
   };
 }
+
+/**
+ * Limits the `json-file` log of a new container, unless its options say anything about rotation. The limit is stored
+ * with the container, so an existing log is never cut.
+ */
+export function withDefaultLimit(log: LogConfig): LogConfig {
+  if (log.Type !== "json-file" || log.Config["max-size"] || "max-file" in log.Config) return log;
+  return { ...log, Config: { ...log.Config, "max-file": "5", "max-size": "20m" } };
+}

@@ -17,6 +17,10 @@ export const fromDocker: readonly Known[] = [
     cases: /^(privileged|host-namespaces)$/,
     lines: [/inspect\.HostConfig\.SecurityOpt: null ≠ \["label=disable"\]/],
   },
+  {
+    row: "five files of 20 MB",
+    lines: [/inspect\.HostConfig\.LogConfig\.Config(\.max-(file|size): "(5|20m)" ≠ absent|: absent ≠ \{\})/],
+  },
   { row: "`LogPath` is set", cases: /^metadata$/, lines: [/inspect\.LogPath: ".*-json\.log" ≠ ""/] },
   { row: "`SandboxKey` is empty", cases: /host-network$/, lines: [/inspect\.NetworkSettings\.SandboxKey: "" ≠ .*/] },
   { row: "`Config.StopTimeout` is", cases: /^task-process$/, lines: [/inspect\.Config\.StopTimeout: 1 ≠ absent/] },

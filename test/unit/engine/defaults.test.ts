@@ -6,6 +6,7 @@ import { Semaphore } from "../../../src/base/async.ts";
 import { containerDefaults, networkWithDefaults } from "../../../src/engine/defaults.ts";
 import { logWithDefaults } from "../../../src/engine/logs/drivers.ts";
 import { networkCreate } from "../../../src/engine/request-schemas.ts";
+import { request, testHost } from "./fakes.ts";
 
 test("default log options apply to their own driver; cache options apply to every forwarding driver", () => {
   const defaults = { ...containerDefaults, log: { Type: "syslog", Config: { tag: "t", "cache-max-size": "1m" } } };
@@ -14,6 +15,23 @@ test("default log options apply to their own driver; cache options apply to ever
   assert.deepEqual(of("", { tag: "own" }).Config, { tag: "own", "cache-max-size": "1m" });
   assert.deepEqual(of("gelf").Config, { "cache-max-size": "1m" });
   assert.deepEqual(of("json-file"), { Type: "json-file", Config: {} });
+});
+
+test("a new container's log is limited, unless it or the daemon sets max-size or max-file", async () => {
+  const limitOf = async (LogConfig: object, Config = {}) => {
+    await using host = await testHost({ defaults: { ...containerDefaults, log: { Type: "json-file", Config } } });
+    const { Id } = await host.engine.containers.create(request({ host: { LogConfig } }));
+    await host.restart();
+    return { ...host.engine.context.registry.get(Id).record.hostConfig.LogConfig.Config };
+  };
+  const limit = { "max-file": "5", "max-size": "20m" };
+  assert.deepEqual(await limitOf({}), limit);
+  assert.deepEqual(await limitOf({ Type: "json-file", Config: { tag: "t" } }), { ...limit, tag: "t" });
+  for (const own of [{ "max-size": "1g" }, { "max-file": "1" }]) {
+    assert.deepEqual(await limitOf({ Config: own }), own);
+    assert.deepEqual(await limitOf({}, own), own);
+  }
+  for (const Type of ["local", "none"]) assert.deepEqual(await limitOf({ Type }), {});
 });
 
 test("default network options, including the two that enable IPv4 and IPv6", () => {

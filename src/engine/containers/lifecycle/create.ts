@@ -20,6 +20,7 @@ import type { Image } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
 import type { ContainerDefaults } from "../../defaults.ts";
 import { logWithDefaults } from "../../logs/drivers.ts";
+import { withDefaultLimit } from "../../logs/rotation.ts";
 import type { ContainerConfig, EndpointSettings, HostConfig } from "../../request-schemas.ts";
 import type { Container } from "../../store/container.ts";
 import type { ContainerRecord, MountPoint, NetworkUse } from "../../store/container-record.ts";
@@ -136,7 +137,8 @@ export async function configure(
   request: ContainerCreate,
   config: ContainerConfig,
 ): Promise<{ hostConfig: HostConfig; warnings: string[] }> {
-  const requested = withContainerDefaults(request.hostConfig, ctx.defaults);
+  const completed = withContainerDefaults(request.hostConfig, ctx.defaults);
+  const requested = { ...completed, LogConfig: withDefaultLimit(completed.LogConfig) };
   refuseConflicts(request.config, requested);
   validateConfig(config, requested);
   const misplaced = !request.task && labelOfGroup(request.config.Labels, "skein.policy");
