@@ -327,7 +327,10 @@ test("logs: rotated files are compressed, and are returned in full", async () =>
   );
   assert.deepEqual(lines(await host.docker("logs", "--tail", "55", "lc")), all.slice(-55));
   for (const [more, words] of [
-    [["--log-opt", "compress=true", "--log-opt", "max-file=1"], /compress cannot be true when max-file is less than 2 or max-size is not set/],
+    [
+      ["--log-opt", "compress=true", "--log-opt", "max-file=1"],
+      /compress cannot be true when max-file is less than 2 or max-size is not set/,
+    ],
     [["--log-opt", "compress=maybe", "--log-opt", "max-file=2"], /strconv.ParseBool: parsing "maybe": invalid syntax/],
     [["--log-driver", "local", "--log-opt", "max-file=1"], /compression cannot be enabled when max file count is 1/],
   ] as const) {

@@ -152,7 +152,7 @@ test("a new host rotates its containers' logs, unless it has log settings", asyn
   const [rotated, own] = (await onAll("docker inspect -f '{{json .HostConfig.LogConfig}}' box")).map((text) =>
     JSON.parse(text),
   );
-  assert.deepEqual(rotated, { Type: "json-file", Config: { "max-size": "10m", "max-file": "3" } });
+  assert.deepEqual(rotated, { Type: "json-file", Config: { "max-size": "20m", "max-file": "5" } });
   assert.deepEqual(own, { Type: "local", Config: {} });
 });
 

@@ -32,7 +32,6 @@ systemctl --quiet is-active skeind.service && echo running
 { has dockerd || [ -e /snap/docker/current ]; } && echo docker
 [ -z "$(ls -A /var/lib/skein/swarm)" ] || echo membership
 grep -qs '"default-address-pools"' /etc/skein/skeind.json /etc/docker/daemon.json && echo pools
-{ [ -e /etc/skein/skeind.json ] || grep -qs '"log-' /etc/docker/daemon.json; } && echo settings
 echo "encryption $(grep -so '"swarm-default-encryption" *: *"[a-z]*"' /etc/skein/skeind.json | cut -d '"' -f 4)"
 unshare --net sh -c 'ip link add probe type wireguard && ip address add fd00::1/128 dev probe' && echo wireguard
 for path in /usr/lib /var/tmp "$(ls -d /var/lib/skein || echo /var/lib)"; do
@@ -75,7 +74,6 @@ export function parseSurvey(output: string) {
     hasDocker: has("docker"),
     hasMembership: has("membership"),
     hasOwnPools: has("pools"),
-    hasSettings: has("settings"),
     hasWireguard: has("wireguard"),
     /** The daemon's setting, if the host has one. */
     defaultEncryption: defaultEncryptions.find((name) => name === first("encryption")),

@@ -7,8 +7,6 @@ import { print } from "../follow.ts";
 import { INSTALL_LOCK, INSTALLED_CHECKSUM, type SurveyedHost } from "./facts.ts";
 import type { HostPackage } from "./packages.ts";
 
-/** The driver is named too, because another one from Docker's daemon.json would reject these options. */
-const rotatedLogs = { "log-driver": "json-file", "log-opts": { "max-size": "10m", "max-file": "3" } };
 const PROGRESS_STEPS = 4;
 
 const installCommands: Record<string, string> = {
@@ -24,11 +22,6 @@ const installCommands: Record<string, string> = {
 
 /** apt cannot reinstall a package whose configuration has failed. */
 const REPEAT_DEB = 'DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install "$file"';
-
-const WRITE_SETTINGS = `mkdir -p /etc/skein
-echo ${singleQuoted(JSON.stringify(rotatedLogs, null, 2))} >/etc/skein/skeind.json.new
-sync /etc/skein/skeind.json.new
-mv /etc/skein/skeind.json.new /etc/skein/skeind.json`;
 
 /** It also follows a failed upgrade, which restarts the previous version. */
 const unlockScript = (key: string): string => `for _ in $(seq 60); do
@@ -52,7 +45,6 @@ exec 9>${INSTALL_LOCK}
 flock --wait 5 9 || { echo "another run is installing" >&2; exit 1; }
 # A power failure leaves its upload behind.
 find /var/tmp/ -maxdepth 1 -name 'skein-package.*' -user root ! -path "$directory" -exec rm -rf {} +
-${host.hasSettings || host.isRunning ? "" : WRITE_SETTINGS}
 daemon() { systemctl show --property=MainPID --value skeind.service; }
 before=$(daemon)
 release=$(readlink /usr/lib/skein/current || true)

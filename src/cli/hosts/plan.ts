@@ -128,11 +128,6 @@ function planNotes(plan: SetupPlan): string[] {
     );
   const users = taking("add to group").map(({ session }) => session.login);
   if (users.length > 0) notes.push(`Added to the group docker, which is root access to the host: ${users.join(", ")}.`);
-  const rotating = taking("install")
-    .filter(({ hasSettings }) => !hasSettings)
-    .map(({ name }) => name);
-  if (rotating.length > 0)
-    notes.push(`Each container keeps 3 log files of 10 MB (/etc/skein/skeind.json) on ${rotating.join(", ")}.`);
   if (taking("install").length > 0)
     notes.push(
       "The bundled containerd and runc come from Debian, and are past their upstream support. For production, also install " +

@@ -45,7 +45,7 @@ const hostScripts = {
   "new .deb": installing("deb", {}),
   "unfinished .deb": installing("deb", { isUnfinished: true }),
   ".rpm with autolock": installing("rpm", { isRunning: true }, "SWMKEY-1-key"),
-  tarball: installing("tar", { hasSettings: true }),
+  tarball: installing("tar", {}),
 };
 
 for (const [name, script] of Object.entries(hostScripts)) {
