@@ -50,11 +50,13 @@ export async function writeProjectRecord(
   project: string,
   before: ProjectRecord | undefined,
   { nodeId, directory, paths, pendingRestarts }: RecordFields,
+  otherLabels: Readonly<Record<string, string>> = {},
 ): Promise<ProjectRecord | undefined> {
   const Labels: Record<string, string> = {
     // A later version may have added fields.
     ...Object.fromEntries(Object.entries(before?.labels ?? {}).filter(([label]) => !label.startsWith("path:"))),
     ...Object.fromEntries([...paths].map(([key, path]) => [`path:${key}`, path])),
+    ...otherLabels,
     node: nodeId,
     directory,
     restart: pendingRestarts.join(","),
