@@ -6,7 +6,7 @@ import { checkDockerfile, type DockerfileFinding, type StageBase } from "./docke
 import type { ParsedDockerfile } from "./dockerfile/commands.ts";
 import { DockerfileError } from "./dockerfile/lines.ts";
 import { type CheckOptions, readCheckOptions } from "./dockerfile/rules.ts";
-import { joinRaw, rawOf, splitRaw } from "../runtime/paths/byte-paths.ts";
+import { rawOf } from "../runtime/paths/byte-paths.ts";
 import { Patterns } from "./files/patterns.ts";
 import { defaultArgsOf, globalArgsOf } from "./plan/globals.ts";
 import { DEFAULT_PATH, draftOf } from "./plan/image-config.ts";
@@ -74,12 +74,8 @@ function variableOf(entry: string): readonly [name: string, value: string] {
 /** Whether .dockerignore excludes a path. This only decides a warning, so it returns false once the budget is spent. */
 function isIgnored(patterns: Patterns, path: string, budget: InputBudget): boolean {
   if (!budget.trySpend(0)) return false;
-  const parts = splitRaw(rawOf(path));
   try {
-    let found = patterns.match(parts[0] ?? "", undefined, budget);
-    for (let end = 2; end <= parts.length; end++)
-      found = patterns.match(joinRaw(parts.slice(0, end)), found.above, budget);
-    return found.matched;
+    return patterns.matchesPath(rawOf(path), budget);
   } catch (error) {
     if (budget.trySpend(0)) throw error;
     return false;

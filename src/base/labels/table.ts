@@ -14,6 +14,7 @@ export interface LabelDefinition {
     | "schedule"
     | "services"
     | "devices"
+    | "ports"
     | "node"
     | "name"
     | "image record"
@@ -137,6 +138,14 @@ export const labelTable = {
       "0": "A stopping task does not wait for its open connections.",
       "*": "A stopping task waits up to {value} for its open connections.",
     },
+  },
+  "skein.expose": {
+    scopes: ["service"],
+    value: "ports",
+    change: "at once",
+    help: "TCP ports that a `start-first` successor must listen on if its predecessor does, beside the published ones and those of domains. `skein deploy` sets it from `expose`.",
+    page: "reference/load-balancing.md",
+    meanings: { "*": "A start-first update waits until the new task listens on {list}, if the old one does." },
   },
   "skein.failover.delay": {
     scopes: ["service"],

@@ -1,5 +1,6 @@
 /** Parses the values of labels. A node may get an invalid one from a Docker manager, and then uses the default. */
 import { isCdiDevice, isDevicePath } from "../device-name.ts";
+import { MAX_PORT } from "../net/host-port.ts";
 import { parseDuration } from "../time/duration.ts";
 import {
   findLabel,
@@ -44,6 +45,15 @@ function parseServices(value: string) {
     : undefined;
 }
 
+/** Parses a list of ports and ranges, such as `80,8000-8005`. */
+function parsePorts(value: string) {
+  const ranges = value.split(",").map((entry) => {
+    const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(entry.trim()) ?? [];
+    return { first: Number(first), last: Number(last) };
+  });
+  return ranges.every(({ first, last }) => first <= last && last <= MAX_PORT) ? ranges : undefined;
+}
+
 /** Timers overflow at 2^31 ms. */
 const MAX_DURATION_MS = 24 * 24 * 3_600_000;
 
@@ -74,6 +84,7 @@ const parsers = {
   schedule: parseSchedule,
   services: parseServices,
   devices: parseDevices,
+  ports: parsePorts,
   node: parseNodeId,
   name: parseName,
   "image record": parseImageRecord,
@@ -87,6 +98,7 @@ const syntaxes: Record<LabelDefinition["value"] & string, string> = {
   "image record": "a short image ID and a time, such as '5d1c0e7a9b42 2026-01-31T12:00:00Z'",
   services: "service names separated by commas, such as db,migrate",
   devices: "a list of /dev/PATH[:PATH][:rwm] or VENDOR/CLASS=NAME, separated by commas",
+  ports: "ports or ranges separated by commas, such as 80,8000-8005",
   node: "the full ID of a node",
   name: "the full name of a service or stack",
   domains: "domain names, separated by commas",

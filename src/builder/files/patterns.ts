@@ -2,7 +2,7 @@
 import { posix } from "node:path";
 import { invalid } from "../../base/errors.ts";
 import { encodingProblem } from "../../base/text-encoding.ts";
-import { type Raw, displayPath } from "../../runtime/paths/byte-paths.ts";
+import { type Raw, displayPath, joinRaw, splitRaw } from "../../runtime/paths/byte-paths.ts";
 import { globMatcher, type GlobMatcher, matchingBudget } from "./glob.ts";
 
 /** Returns the patterns of a .dockerignore, without comments and blank lines. */
@@ -71,6 +71,14 @@ export class Patterns {
       return fits;
     });
     return { matched, above: found };
+  }
+
+  /** Matches a path from the root, through all its parent directories. */
+  matchesPath(path: Raw, budget = matchingBudget()): boolean {
+    const parts = splitRaw(path);
+    let found = this.match(parts[0] ?? "", undefined, budget);
+    for (let end = 2; end <= parts.length; end++) found = this.match(joinRaw(parts.slice(0, end)), found.above, budget);
+    return found.matched;
   }
 }
 

@@ -25,7 +25,6 @@ const lackingOptions: Record<string, readonly (readonly [flags: string, reason: 
     ["--compatibility", "the swarm applies the deploy section itself"],
     ["--parallel <count>", "services are handled in parallel, in the order of their dependencies", ["-1"]],
     ["--progress <type>", "the progress is plain text", ["auto", "plain"]],
-    ["--project-directory <path>", "change to that directory, or use -f"],
   ],
   run: [
     ["--build", IMAGE_IS_DEPLOYED],
@@ -116,6 +115,10 @@ export function composeCommand(): Command {
     .enablePositionalOptions()
     .option("-f, --file <path>", "a Compose file; may be repeated", collect)
     .option("-p, --project-name <name>", "the name of the project and its stack")
+    .option(
+      "--project-directory <path>",
+      "the base of relative paths and of .env (default: the first file's directory)",
+    )
     .option("--profile <name>", "a profile to enable; may be repeated", collect)
     .option("--env-file <path>", "a file of variables to use instead of .env; may be repeated", collect)
     .addCommand(runCommand())

@@ -74,6 +74,11 @@ export class ProjectBuilds implements AsyncDisposable {
 
   async build(clients: DockerClients, loaded: LoadedProject, services: readonly ServiceDraft[]): Promise<void> {
     if (services.length === 0) return;
+    const leaks = await this.#findLeaks(loaded, services);
+    const { findings } = this.#outline;
+    // Only its build can tell whether a deployed service is unchanged.
+    for (const [{ existing, place }, leak] of leaks) if (!existing) findings.fail(`${place}.build`, leak);
+    findings.throwProblems();
     await clients.require("Docker Buildx");
     const names = services.map(({ name }) => name);
     writeStderr(`Building ${names.join(", ")}\n`);
@@ -110,8 +115,30 @@ export class ProjectBuilds implements AsyncDisposable {
       const image = await findManagerImage(this.#target, tag);
       if (!image) throw notFound(`the build of ${service.name} has left no image on the manager`);
       const build = { service, tag, image };
-      this.#builds.push((await this.#deployedEquivalent(build)) ?? build);
+      const deployed = await this.#deployedEquivalent(build);
+      this.#builds.push(deployed ?? build);
+      for (const [{ place }, leak] of leaks.filter(([leaking]) => leaking === service))
+        if (deployed) findings.note(`${place}.build`, `warning: ${leak}`);
+        else findings.fail(`${place}.build`, leak);
     }
+  }
+
+  /** Describes each file with the swarm's secrets that one of these builds copies into its image. */
+  async #findLeaks({ variableSources }: LoadedProject, services: readonly ServiceDraft[]) {
+    const leaks: [ServiceDraft, string][] = [];
+    if (Object.keys(this.#outline.objects.secrets).length === 0) return leaks;
+    const { copiedSecrets, secretSourceFiles } = await import("./copied-secrets.ts");
+    const files = secretSourceFiles(this.#outline, variableSources);
+    for (const service of services) {
+      // The build reports a missing or invalid Dockerfile itself.
+      const copies = service.source.build && (await copiedSecrets(service.source.build, files).catch(() => []));
+      for (const { source, ignoreFile } of copies ?? [])
+        leaks.push([
+          service,
+          `it copies ${source}, which holds the swarm's secrets, into the image; list ${source} in ${ignoreFile}`,
+        ]);
+    }
+    return leaks;
   }
 
   /** The entries of `build.platforms` that a node may run. Without any, the builder chooses its own platform. */

@@ -13,6 +13,10 @@ export function deployCommand(): Command {
     .description("build a Compose project, show the plan, deploy it to the swarm, and wait until it runs")
     .option("-f, --file <path>", "a Compose file; may be repeated", collect)
     .option("-p, --project-name <name>", "the name of the project and its stack")
+    .option(
+      "--project-directory <path>",
+      "the base of relative paths and of .env (default: the first file's directory)",
+    )
     .option("--profile <name>", "a profile to enable; may be repeated", collect)
     .option("--env-file <path>", "a file of variables to use instead of .env; may be repeated", collect)
     .option("--ignore <key>", "deploy without a key that would be refused; may be repeated", collect)

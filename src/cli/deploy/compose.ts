@@ -8,14 +8,16 @@ import { bool, list, str, struct } from "../../base/go-json.ts";
 import { valueAt } from "../../console/edit.ts";
 import { writeStderr } from "../output.ts";
 import type { ClientRun, DockerClients } from "./clients.ts";
-import type { DeployFindings } from "./translate/findings.ts";
+import { DeployFindings } from "./translate/findings.ts";
 import { withSiteSecrets } from "./translate/https.ts";
 import type { ClientFile } from "./translate/inputs.ts";
 import { type ComposeProject, decodeProject } from "./translate/project.ts";
+import { includedEnvFiles, type VariableSources } from "./variables.ts";
 
 export interface ComposeFlags {
   readonly file?: readonly string[];
   readonly projectName?: string;
+  readonly projectDirectory?: string;
   readonly profile?: readonly string[];
   readonly envFile?: readonly string[];
 }
@@ -28,6 +30,9 @@ export interface LoadedProject {
   /** Whether `files` may be incomplete. Compose does not report what it reads for `include` and `extends`. */
   readonly mayReadOthers: boolean;
   readonly variables: Readonly<Record<string, string>>;
+  readonly variableSources: VariableSources;
+  /** The override file that Compose has found by itself, the main file, and a reader of the project without the former. */
+  readonly override?: { readonly path: string; readonly main: string; readMain(): Promise<ComposeProject> };
   /** Runs a Compose command on the project, with `override` as the text of a last file. */
   compose(args: readonly string[], options?: ClientRun & { readonly override?: string }): Promise<string>;
 }
@@ -68,15 +73,20 @@ export async function loadProject(
   // Compose takes the project's directory from the first path, which must not be that of a temporary file.
   const firstPath = flags.file && (flags.file.find((file) => file !== "-") ?? "-");
   const needsDirectory = firstPath !== undefined && (firstPath === "-" || isPipe(firstPath));
+  const givenDirectory = flags.projectDirectory || (needsDirectory ? dirname(resolve(firstPath)) : undefined);
   const start = [
     "compose",
-    ...(needsDirectory ? [`--project-directory=${dirname(resolve(firstPath))}`] : []),
+    ...(givenDirectory ? [`--project-directory=${resolve(givenDirectory)}`] : []),
     ...repeatFlag("file", rereadable),
     ...repeatFlag("profile", flags.profile),
     ...repeatFlag("env-file", flags.envFile),
     ...(flags.projectName === undefined ? [] : [`--project-name=${flags.projectName}`]),
   ];
-  const config = await clients.run([...start, "config", "--format=json"], { input, isLocal: true });
+  const readConfig = (option: string) => clients.run([...start, "config", option], { input, isLocal: true });
+  const [config, { stdout: environment }] = await Promise.all([
+    readConfig("--format=json"),
+    readConfig("--environment"),
+  ]);
   // These warnings name variables that are not set.
   writeStderr(config.stderr);
   const model = await withSiteSecrets(parseConfig(config.stdout), async () => {
@@ -86,14 +96,15 @@ export async function loadProject(
   const project = decodeProject(await withBindDefaults(model, clients), findings);
 
   // Compose does not report its files, so its documented search is repeated. `.env` may configure that search.
-  const environment = mayConfigureSearch(flags)
-    ? (await clients.run([...start, "config", "--environment"], { input, isLocal: true })).stdout
-    : "";
   const setting = (name: string) => new RegExp(`^COMPOSE_${name}=(.+)$`, "m").exec(environment)?.[1];
   const separator = setting("PATH_SEPARATOR") ?? ":";
-  const files = flags.file ?? setting("FILE")?.split(separator) ?? findDefaultFiles(resolve());
-  const directory = dirname(resolve(files.find((file) => file !== "-") ?? "-"));
-  const defaultEnvFiles = /^(?:1|true)$/i.test(setting("DISABLE_ENV_FILE") ?? "") ? [] : [join(directory, ".env")];
+  const chosenFiles = flags.file ?? setting("FILE")?.split(separator);
+  const files = chosenFiles ?? findDefaultFiles(resolve(givenDirectory ?? ""));
+  const directory = resolve(givenDirectory ?? dirname(resolve(files.find((file) => file !== "-") ?? "-")));
+  // Without a flag for the project's place, Compose reads the working directory's file first.
+  const envDirectories = new Set([directory, ...(flags.file || givenDirectory ? [] : [resolve()])]);
+  const dotEnvFiles = [...envDirectories].map((place) => join(place, ".env"));
+  const defaultEnvFiles = /^(?:1|true)$/i.test(setting("DISABLE_ENV_FILE") ?? "") ? [] : dotEnvFiles;
   const envFiles = flags.envFile ?? setting("ENV_FILES")?.split(",") ?? defaultEnvFiles.filter(existsSync);
 
   const compose: LoadedProject["compose"] = async (args, { override, env = process.env, ...options } = {}) => {
@@ -109,31 +120,37 @@ export async function loadProject(
   };
   // A Compose file may also be a URL or a pipe.
   const texts = files.map((file) => (inspectClientFile(file)?.isReadableFile ? readFileSync(file, "utf8") : input));
-  const mayReferToFiles = texts.some((content) => /env_file|label_file|include|extends/.test(content ?? "include"));
-  const [referenced, variables] = await Promise.all([
+  const mayRefer = texts.some((content) => /\$|env_file|label_file|include|extends/.test(content ?? "include"));
+  const [raw, variables] = await Promise.all([
     // Compose cannot load every valid project without substituting its variables.
-    mayReferToFiles ? serviceFiles(project, compose).catch(() => undefined) : [],
+    mayRefer ? readRawProject(project, compose).catch(() => undefined) : { model: {}, references: [] },
     contentVariables(project, compose),
   ]);
-  const paths = [...files, ...envFiles, ...(referenced ?? [])];
+  const referenced = raw?.references.filter(({ path, required }) => required || existsSync(path));
+  const paths = [...files, ...envFiles, ...(referenced ?? []).map(({ path }) => path)];
+  const [main = "", override] = chosenFiles ? [] : files;
+  const readMain = async () => {
+    const args = [...start, `--file=${main}`, "config", "--format=json", "--no-consistency"];
+    return decodeProject(parseConfig((await clients.run(args, { isLocal: true })).stdout), new DeployFindings());
+  };
   return {
     project,
     directory,
     files: [...new Set(paths.map((file) => (file === "-" ? "standard input" : resolve(file))))],
-    mayReadOthers: !referenced || /\b(?:include|extends)["']?\s*:/.test(texts.join("\n")),
+    mayReadOthers:
+      (!raw && /env_file|label_file/.test(texts.join("\n"))) || /\b(?:include|extends)["']?\s*:/.test(texts.join("\n")),
     variables,
+    variableSources: {
+      environment,
+      envFiles: envFiles.map((file) => resolve(file)),
+      includedEnvFiles: files.flatMap((file) => includedEnvFiles(resolve(file), directory)),
+      serviceEnvFiles: raw?.references.filter(({ isEnvFile }) => isEnvFile) ?? [],
+      model: raw?.model ?? texts,
+      settings: [...(flags.file ? [] : ["COMPOSE_FILE"]), ...(flags.profile ? [] : ["COMPOSE_PROFILES"])],
+    },
+    ...(override && { override: { path: override, main, readMain } }),
     compose,
   };
-}
-
-/** Whether the environment or a file of variables may change which files Compose reads. */
-function mayConfigureSearch({ file, envFile }: ComposeFlags): boolean {
-  const directories = (file ?? findDefaultFiles(resolve())).map((path) => dirname(resolve(path)));
-  const paths = [...(envFile ?? []), ...[resolve(), ...directories].map((directory) => join(directory, ".env"))];
-  const texts = paths.map((path) => (inspectClientFile(path)?.isReadableFile ? readFileSync(path, "utf8") : ""));
-  return [...Object.keys(process.env), ...texts].some((content) =>
-    /COMPOSE_(?:FILE|PATH_SEPARATOR|ENV_FILES|DISABLE_ENV_FILE)/.test(content),
-  );
 }
 
 /**
@@ -180,23 +197,26 @@ async function contentVariables({ secrets, configs }: ComposeProject, compose: L
 
 const fileReferences = struct({ env_file: list(struct({ path: str, required: bool })), label_file: list(str) });
 
-/** Returns the files under the enabled services' `env_file` and `label_file`, which only the raw model still names. */
-async function serviceFiles(project: ComposeProject, compose: LoadedProject["compose"]): Promise<string[]> {
+/** Returns the model without substitutions, and the files under the enabled services' `env_file` and `label_file`. */
+async function readRawProject(project: ComposeProject, compose: LoadedProject["compose"]) {
   const model: unknown = JSON.parse(await compose(["config", "--format=json", "--no-interpolate"]));
-  const entries = Object.keys(project.services).flatMap((name) => {
-    const { env_file, label_file } = fileReferences(valueAt(model, ["services", name]), name);
-    return [...env_file, ...label_file.map((path) => ({ path, required: true }))];
+  const entries = Object.keys(project.services).flatMap((service) => {
+    const { env_file, label_file } = fileReferences(valueAt(model, ["services", service]), service);
+    return [
+      ...env_file.map((file) => ({ ...file, service, isEnvFile: true })),
+      ...label_file.map((path) => ({ path, required: true, service, isEnvFile: false })),
+    ];
   });
   // Compose takes a path that begins with a variable for a relative one, and puts a directory before it.
   const paths = await substituteVariables(
     entries.map(({ path }) => path),
     compose,
   );
-  return entries.flatMap(({ path, required }, index) => {
-    const substituted = paths[index]?.replace(/^.*\/(?=\/)/, "") ?? path;
-    if (existsSync(substituted)) return substituted;
-    return required ? path : [];
+  const references = entries.map((entry, index) => {
+    const substituted = paths[index]?.replace(/^.*\/(?=\/)/, "") ?? entry.path;
+    return { ...entry, path: existsSync(substituted) || !entry.required ? substituted : entry.path };
   });
+  return { model, references };
 }
 
 export function inspectClientFile(path: string): ClientFile | undefined {

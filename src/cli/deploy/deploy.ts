@@ -19,6 +19,7 @@ import { ProjectImages } from "./images.ts";
 import { findJobWriters } from "./job-writers.ts";
 import { describeServiceImage, findManagerImage } from "./manager-images.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
+import { checkOverridePorts } from "./override-ports.ts";
 import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
 import {
   chosenNodeDirectory,
@@ -44,6 +45,7 @@ import {
 } from "./translate/inputs.ts";
 import { EXTENSION_KEY, renderStackFile } from "./translate/stack-file.ts";
 import { translateProject } from "./translate/translate.ts";
+import { checkVariables, recordVariables } from "./variables.ts";
 import { readWrittenPaths } from "./written-paths.ts";
 
 export interface DeployFlags extends ComposeFlags, ImageFlags, PathFlags, WaitFlags {
@@ -92,6 +94,8 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   // A first translation without the images finds most problems before the slow steps.
   const outline = translate(session, swarm, new Map(), disabled);
   findConflicts(outline, removed, flags.prune ? [] : prunable);
+  checkVariables(loaded, outline);
+  await checkOverridePorts(loaded, outline);
   const paths = await planProjectPaths(target, outline, flags);
   // Unless the deploy ends here anyway, Compose keeps serving during the builds and pulls, which are slow and may fail.
   if (findings.problems.size > 0) checkComposeRemains(outline);
@@ -115,6 +119,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   }
   await images.setTags();
   await applyWithWritersStopped({ ...session, paths }, stack, plan);
+  await recordVariables(target, loaded, stack);
 
   const services = plan.comparison.services.map((service) => service.name);
   const [{ result }] = await Promise.all([
@@ -128,7 +133,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   await images.builds.removeUnusedTags(name);
   for (const service of services) await printAddresses(target, service, swarm);
   await printDomains(target, stack, services);
-  if (running.services.length === 0) writeStdout(FIRST_DEPLOY_HINT);
+  if (running.services.length === 0 && swarm.containers.length > 0) writeStdout(FIRST_DEPLOY_HINT);
 }
 
 /** Copies the paths and applies the plan. Afterwards, only the services that must wait for a job are still stopped. */

@@ -17,7 +17,7 @@ test("a service is stopped cleanly, runs a one-off on its data, and starts again
   await using project = await LabProject.create(lab, "cold", {
     "compose.yaml": { services: { db }, volumes: { data: {} } },
   });
-  assert.match(await project.deploy("--yes"), /skein compose run.*Daily commands/s);
+  assert.doesNotMatch(await project.deploy("--yes"), /Daily commands/, "the project never ran under Compose");
   const specs = () => project.shell("docker service inspect -f '{{json .Spec}} {{json .PreviousSpec}}' cold_db");
   const before = await specs();
 

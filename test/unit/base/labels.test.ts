@@ -24,6 +24,7 @@ const samples = {
   name: "shop_db",
   "image record": "5d1c0e7a9b42 2026-01-31T12:00:00Z",
   devices: "/dev/fuse",
+  ports: "80,8000-8005",
   addresses: "::1",
   domains: "shop.example.com",
   secret: "shop-tls",

@@ -108,7 +108,7 @@ test("an option of Compose that is lacking is refused by name", async () => {
     ["run --pull always web", "--pull always"],
     ["run --build web", "--build"],
     ["stop --dry-run", "--dry-run"],
-    ["--project-directory x start", "--project-directory"],
+    ["--all-resources start", "--all-resources"],
   ] as const) {
     const parsing = composeCommand().parseAsync(line.split(" "), { from: "user" });
     await assert.rejects(parsing, new RegExp(`does not support ${name}:`));

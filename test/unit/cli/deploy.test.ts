@@ -251,20 +251,39 @@ test("addresses, devices, limits, tmpfs, names and restrictions are kept", () =>
   );
 });
 
-test("only a stateless server with a health check updates start-first", () => {
+test("only a stateless server updates start-first", () => {
   const order = (app: object, imageVolumes: string[] = []) =>
     translateApp({ ...server, ...app }, { imageVolumes }).deploy.update_config?.order;
-  for (const app of [{}, { ports: [], expose: ["80"] }, { volumes: [volume("data", true)] }])
-    assert.equal(order(app), "start-first");
+  const servers = [
+    {},
+    { ports: [], expose: ["80"] },
+    { ports: [], deploy: { labels: { "skein.https.80.domains": "a.example.com" } } },
+    { healthcheck: { disable: true } },
+    { volumes: [volume("data", true)] },
+  ];
+  for (const app of servers) assert.equal(order(app), "start-first");
   const others = [
     { ports: [] },
     { ports: [{ target: 80, mode: "host" }] },
     { network_mode: "host" },
-    { healthcheck: { disable: true } },
+    { mem_reservation: "1000000" },
+    { deploy: { resources: { reservations: { cpus: 1 } } } },
     { volumes: [volume("data")] },
   ];
   for (const app of others) assert.equal(order(app), undefined);
   assert.equal(order({}, ["/data"]), undefined);
+});
+
+test("a service whose tasks keep running keeps its update order, and gets no label for expose", () => {
+  const mark = { "skein.compose.node": HERE };
+  const app = { expose: ["80", "53/udp", "8000-8005/tcp"] };
+  assert.equal(translateApp(app).deploy.labels["skein.expose"], "80,8000-8005");
+  const { update_config, labels } = translateApp(app, running(mark)).deploy;
+  assert.deepEqual([update_config, labels["skein.expose"]], [undefined, undefined]);
+  const config = { Order: "start-first" };
+  const deployed = running({ ...mark, "skein.expose": "1" }, { UpdateConfig: config, RollbackConfig: config });
+  const { deploy } = translateApp({ ...app, mem_reservation: "1000000" }, deployed);
+  assert.deepEqual([deploy.update_config.order, deploy.labels["skein.expose"]], ["start-first", "80,8000-8005"]);
 });
 
 test("the deploy section wins", () => {
@@ -783,9 +802,10 @@ test("the plan does not call the first replica's volume left over", () => {
 });
 
 test("a proxy that reads container labels gets a warning", () => {
-  const notes = (option: string) => translate({ proxy: { image: "traefik:3", command: [option] } }).notes;
+  const notes = (...command: string[]) => translate({ proxy: { image: "traefik:3", command } }).notes;
   assert.match(notes("--providers.docker=true"), /only the containers on its own node/);
   assert.equal(notes("--providers.swarm"), "");
+  assert.equal(notes("--providers.docker=false", "--providers.docker.exposedbydefault=false"), "");
 });
 
 test("the plan names changed variables and commands without their values", () => {

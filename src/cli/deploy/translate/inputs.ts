@@ -24,6 +24,8 @@ export const deployedSpec = struct({
   Labels: dict(str),
   Mode: dict(anything),
   EndpointSpec: endpoint,
+  UpdateConfig: struct({ Order: str }),
+  RollbackConfig: struct({ Order: str }),
   TaskTemplate: struct({
     ContainerSpec: struct({
       Image: str,

@@ -48,7 +48,7 @@ export const keyRows: readonly (readonly [parent: string, keys: string, rule: Ke
   ["services", "container_name links", translated("network aliases")],
   ["services", "devices", translated("`skein.devices`")],
   ["services", "networks ports", translated("overlay networks and the routing mesh")],
-  ["services", "expose", translated("marks a server, which may update `start-first`")],
+  ["services", "expose", translated("`skein.expose`; it marks a server, which may update `start-first`")],
   ["services", "network_mode", translated("`host`, `bridge`, or for `none` an internal network; others are refused")],
   ["services", "volumes", translated("pinned volumes, configs, secrets and mounts")],
   ["services", "shm_size tmpfs", translated("tmpfs mounts")],

@@ -1,6 +1,7 @@
 /** Translates when a service starts, restarts and is replaced. */
 
 import { stackServiceKey } from "../../../base/compose-names.ts";
+import { domainsOf } from "../../../base/net/https-labels.ts";
 import {
   becomesJob,
   hasHealthCheck,
@@ -13,6 +14,7 @@ import {
 
 /** The engine's default monitoring period. The CLI sends 0 instead for any `update_config` that does not set one. */
 const DEFAULT_MONITOR = "5s";
+const EXPOSE_LABEL = "skein.expose";
 
 /** Runs after the mounts and ports have been translated. */
 export function translateLifecycle(service: ServiceDraft, stack: StackDraft): void {
@@ -42,8 +44,12 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
   const entries = names.map((name) => serviceListEntry(name, stack));
   if (entries.length > 0) service.labels["skein.after"] = entries.join(",");
 
-  if (getsDefaults && !runsOnce && !source.deploy.mode.endsWith("-job") && canOverlap(service)) {
-    const order = source.deploy.update_config?.order ?? "start-first";
+  if (!getsDefaults || runsOnce || source.deploy.mode.endsWith("-job")) return;
+  const exposed = source.expose.flatMap((entry) => /^(\d+(?:-\d+)?)(?:\/tcp)?$/i.exec(entry)?.[1] ?? []);
+  if (exposed.length > 0 && (service.takesNewDefaults || existing?.Labels[EXPOSE_LABEL] !== undefined))
+    service.labels[EXPOSE_LABEL] = exposed.join(",");
+  const order = source.deploy.update_config?.order ?? "start-first";
+  if (canOverlap(service) && getsUpdateOrder(service, order)) {
     for (const key of ["update_config", "rollback_config"] as const)
       deploy[key] = { order, ...(source.deploy[key] ?? { monitor: DEFAULT_MONITOR }) };
   }
@@ -121,5 +127,15 @@ function canOverlap(service: ServiceDraft): boolean {
     ports.some(({ mode }) => mode === "host") ||
     devices.length > 0 ||
     deploy.placement.raw.max_replicas_per_node !== undefined;
-  return isStateless && hasHealthCheck(service) && ports.length + expose.length > 0 && !needsItsPlace;
+  const isServer = ports.length + expose.length + domainsOf(deploy.labels).length > 0;
+  return isStateless && isServer && !needsItsPlace;
+}
+
+/** A second task may find no room for its reservation. A service whose tasks keep running keeps the order that it has. */
+function getsUpdateOrder({ source, existing, takesNewDefaults }: ServiceDraft, order: unknown): boolean {
+  const rollbackOrder = source.deploy.rollback_config?.order ?? order;
+  if (!takesNewDefaults)
+    return existing?.UpdateConfig.Order === order && existing?.RollbackConfig.Order === rollbackOrder;
+  const { cpus, memory, raw } = source.deploy.resources.reservations;
+  return !(cpus || memory || source.mem_reservation || raw.generic_resources);
 }

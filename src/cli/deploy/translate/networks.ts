@@ -2,6 +2,7 @@
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { derivedName, type ServiceDraft, type StackDraft } from "./draft.ts";
 import { stackServiceKey, swarmNetworkName } from "../../../base/compose-names.ts";
+import type { ComposeProject, ComposeService } from "./project.ts";
 
 export const isPredefinedNetwork = (name: string): boolean => name === "host" || name === "bridge";
 
@@ -105,3 +106,6 @@ function defaultContainerName(
     : replicas <= 1 && !source.deploy.mode.startsWith("global");
   return applies ? alias : "";
 }
+
+export const isOnHostNetwork = ({ network_mode, networks }: ComposeService, project: ComposeProject): boolean =>
+  network_mode === "host" || Object.keys(networks).some((key) => project.networks[key]?.name === "host");

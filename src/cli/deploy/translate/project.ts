@@ -70,7 +70,18 @@ const contentReference = withRaw({ mode: fileMode });
 
 const service = withRaw({
   image: str,
-  build: optional(struct({ tags: list(str), platforms: list(str) })),
+  build: optional(
+    struct({
+      tags: list(str),
+      platforms: list(str),
+      context: str,
+      additional_contexts: dict(str),
+      dockerfile: str,
+      dockerfile_inline: str,
+      target: str,
+      args: dict(optional(str)),
+    }),
+  ),
   pull_policy: str,
   platform: str,
   command: list(str),

@@ -12,7 +12,7 @@ import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
 import { adoptForDisabledServices, translateMounts, translateVolumes } from "./mounts.ts";
 import { isSwarmName, stackServiceKey } from "../../../base/compose-names.ts";
-import { translateAttachments, translateNetworks } from "./networks.ts";
+import { isOnHostNetwork, translateAttachments, translateNetworks } from "./networks.ts";
 import { isManagerNode } from "./nodes.ts";
 import { locateProject } from "./paths.ts";
 import { translatePlacement } from "./placement.ts";
@@ -118,9 +118,7 @@ function startDraft(name: string, source: ComposeService, inputs: TranslationInp
     homeNodeId,
     image,
     replicas: source.deploy.replicas ?? source.scale ?? 1,
-    usesHostNetwork:
-      source.network_mode === "host" ||
-      Object.keys(source.networks).some((key) => project.networks[key]?.name === "host"),
+    usesHostNetwork: isOnHostNetwork(source, project),
     fields: {
       image: image.reference,
       ...Object.fromEntries(passed),
@@ -144,8 +142,8 @@ function startDraft(name: string, source: ComposeService, inputs: TranslationInp
 function readsContainerLabels({ source }: ServiceDraft, { services }: StackDraft): boolean {
   const variables = Object.entries(source.environment).map(([name, value]) => `${name}=${value}`);
   const settings = [...(source.entrypoint ?? []), ...source.command, ...variables].join(" ");
-  if (/providers[._]docker[._]swarmmode(?!=false)/i.test(settings)) return false;
-  if (/providers[._]docker(?!=false)/i.test(settings)) return true;
+  if (/providers[._]docker[._]swarmmode(?![= ]false)|providers[._]docker[= ]false/i.test(settings)) return false;
+  if (/providers[._]docker/i.test(settings)) return true;
   // The provider may be set in a file, so the routing labels of containers are evidence too.
   const hasRoutes = services.some((service) =>
     Object.keys(service.source.labels).some((label) => /^(?:traefik\.|caddy)/.test(label)),
