@@ -1,7 +1,9 @@
 /**
  * Finds the services that must not run during a job. Compose stops a changed service before the job that it waits for.
- * A swarm keeps it serving, which is safe only if the two write to different files. This file is pure.
+ * A swarm keeps it serving, which is safe only if the two write to different files. A service that is scaled up from
+ * zero would not wait for the job at all. This file is pure.
  */
+import { valueAt } from "../../console/edit.ts";
 import { projectMembers, withDependencies } from "../compose/members.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { type DeployPlan, isJobSpec, type JobWriter, runsAtDeploy } from "./plan.ts";
@@ -31,9 +33,11 @@ export function findJobWriters(stack: StackDraft, plan: DeployPlan): JobWriter[]
     );
   return stack.services.flatMap((service) => {
     const name = nameOf(service);
-    if (!replaced.has(name) && !plan.resumed?.includes(name)) return [];
+    const { before } = plan.comparison.services.find((compared) => compared.name === name) ?? {};
+    const isIdle = service.replicas > 0 && valueAt(before, ["Mode", "Replicated", "Replicas"]) === 0;
+    if (!isIdle && !replaced.has(name) && !plan.resumed?.includes(name)) return [];
     if (!service.getsDefaults || isJobSpec(service.existing) || mustComplete(service, stack)) return [];
-    if (service.source.deploy.labels["skein.placement.writers"] === "multiple") return [];
+    if (!isIdle && service.source.deploy.labels["skein.placement.writers"] === "multiple") return [];
     const own = members.filter((member) => member.name === name);
     const conditions = withDependencies(members, own).flatMap(({ dependencies }) => dependencies);
     const awaitedAs = (wanted: string) =>
@@ -41,8 +45,10 @@ export function findJobWriters(stack: StackDraft, plan: DeployPlan): JobWriter[]
         conditions.some(({ key, condition }) => key === other.name && condition === wanted),
       );
     const completing = awaitedAs("service_completed_successfully");
-    const jobs = completing.filter((job) => writeSameData(job, service) && willRun(nameOf(job))).map(nameOf);
+    const jobs = completing
+      .filter((job) => (isIdle || writeSameData(job, service)) && willRun(nameOf(job)))
+      .map(nameOf);
     const prerequisites = [...completing, ...awaitedAs("service_healthy")].map(nameOf);
-    return jobs.length > 0 ? { name, jobs, prerequisites } : [];
+    return jobs.length > 0 ? { name, jobs, prerequisites, isIdle } : [];
   });
 }

@@ -24,6 +24,8 @@ export interface JobWriter {
   readonly jobs: readonly string[];
   /** All the services that it waits for, directly or not. */
   readonly prerequisites: readonly string[];
+  /** It has no replicas yet, and is stopped only so that its first ones wait for the jobs. */
+  readonly isIdle: boolean;
 }
 
 export interface DeployPlan {
@@ -48,7 +50,9 @@ export interface DeployPlan {
 
 export const isJobSpec = (spec: unknown): boolean =>
   Object.keys(deployedSpec(spec, "").Mode).some((mode) => mode.endsWith("Job"));
-export const runsAtDeploy = (spec: unknown): boolean => isJobSpec(spec) && !valueAt(spec, ["Labels", "skein.schedule"]);
+const isUnscheduledJob = (spec: unknown): boolean => isJobSpec(spec) && !valueAt(spec, ["Labels", "skein.schedule"]);
+export const runsAtDeploy = (spec: unknown): boolean =>
+  isUnscheduledJob(spec) && valueAt(spec, ["Mode", "ReplicatedJob", "TotalCompletions"]) !== 0;
 
 /**
  * Whether anything needs to be deployed. Every deploy runs the jobs again, but an unchanged job counts as a reason to
@@ -82,8 +86,10 @@ export function planLines(plan: DeployPlan): string[] {
     ...comparison.contents.map(({ kind, name, isNew }) => row(isNew ? "create" : "change", `${kind} ${name}`)),
     ...volumeLines(plan),
     ...pathLines(plan),
-    ...(plan.jobWriters ?? []).map(({ name, jobs }) =>
-      row("stop", `service ${name} during ${jobs.join(" and ")}, because they write to the same data`),
+    ...(plan.jobWriters ?? []).map(({ name, jobs, isIdle }) =>
+      isIdle
+        ? row("start", `service ${name} after ${jobs.join(" and ")}`)
+        : row("stop", `service ${name} during ${jobs.join(" and ")}, because they write to the same data`),
     ),
     ...comparison.services.flatMap((service) => [
       ...serviceLines(service, isDeployed, plan),

@@ -32,9 +32,9 @@ export async function resumeServices(target: EngineAddress, project: ComposeProj
 
 const serviceUpdate = struct({ UpdateStatus: struct({ Message: str }) });
 
-export function reportStillStopped({ name, jobs }: JobWriter): void {
+export function reportStillStopped({ name, jobs, isIdle }: JobWriter): void {
   writeStderr(
-    `${name} stays stopped, because ${jobs.join(" and ")} may have changed its data; ` +
+    `${name} stays stopped, because ${jobs.join(" and ")} ${isIdle ? "did not complete" : "may have changed its data"}; ` +
       "to start it, deploy again, with this file or the previous one\n",
   );
 }

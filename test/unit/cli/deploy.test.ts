@@ -184,6 +184,27 @@ test("conditions become skein.after and jobs, and a plain dependency passes on o
   });
 });
 
+test("a job gets no replicas while a service that it requires has none", () => {
+  const jobReplicas = (db: object, migrate: object = {}, dependency: object = {}) => {
+    const { services, notes } = translate({
+      db,
+      pool: { depends_on: { db: { condition: "service_started", ...dependency } } },
+      migrate: { depends_on: { pool: { condition: "service_started" } }, ...migrate },
+      app: { depends_on: { migrate: { condition: "service_completed_successfully" } } },
+    });
+    assert.equal(services.app.deploy.labels["skein.after"], "migrate");
+    assert.equal(/does not run while db has no replicas/.test(notes), services.migrate.deploy.replicas === 0);
+    return services.migrate.deploy.replicas;
+  };
+  assert.equal(jobReplicas({ scale: 0 }), 0);
+  assert.equal(jobReplicas({ deploy: { replicas: 0 } }, { deploy: { mode: "replicated-job", replicas: 2 } }), 0);
+  assert.equal(jobReplicas({}), undefined);
+  assert.equal(jobReplicas({ scale: 0 }, {}, { required: false }), undefined);
+  const labels = { "skein.schedule": "manual" };
+  assert.equal(jobReplicas({ deploy: { mode: "replicated-job", replicas: 0, labels } }), undefined);
+  assert.equal(jobReplicas({ scale: 0 }, { deploy: { mode: "replicated-job", labels } }), undefined);
+});
+
 test("a stopped service starts again unless it may be a finished script, still serves, or is not the command's own", () => {
   const mark = { "skein.compose.node": HERE };
   const outcome = (app: object, verdict: object, circumstances = running(mark)) => {
@@ -578,14 +599,14 @@ test("a single replica's anonymous volume decides the node of the services that 
 
 test("only a replaced or stopped service that waits for a job, and writes to its data, stops during it", () => {
   const depends_on = { job: { condition: "service_completed_successfully" } };
-  const stops = ({ app = {}, mount = volume("data"), Image = "new", resumed = [] as string[] }) => {
+  const stops = ({ app = {}, mount = volume("data"), Image = "new", resumed = [] as string[], Replicas = 1 }) => {
     const { stack } = translate(
       { app: { volumes: [volume("data")], depends_on, ...app }, job: { volumes: [mount] }, between: { depends_on } },
       running({ "skein.compose.node": HERE }),
     );
     const [before, after] = ["old", Image].map((Image) => ({ TaskTemplate: { ContainerSpec: { Image } } }));
     const services = [
-      { name: "shop_app", before, after },
+      { name: "shop_app", before: { ...before, Mode: { Replicated: { Replicas } } }, after },
       { name: "shop_job", after: { Mode: { ReplicatedJob: {} } } },
     ];
     return findJobWriters(stack, { comparison: { services }, completing: [], resumed } as never).length > 0;
@@ -594,6 +615,7 @@ test("only a replaced or stopped service that waits for a job, and writes to its
   assert.ok(stops({ Image: "old", resumed: ["shop_app"] }));
   assert.ok(stops({ app: { depends_on: { between: { condition: "service_started" } } } }));
   assert.ok(stops({ app: { volumes: [bind("/data/db", false)] }, mount: bind("/data", false) }));
+  assert.ok(stops({ Image: "old", mount: volume("logs"), Replicas: 0 }));
   assert.ok(!stops({ Image: "old" }));
   assert.ok(!stops({ app: { depends_on: {} } }));
   assert.ok(!stops({ app: { deploy: { labels: { "skein.placement.writers": "multiple" } } } }));

@@ -2,6 +2,7 @@
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { translateContainer } from "./container.ts";
 import { keepFilePermissions, translateContents, warnOfWrittenContents } from "./contents.ts";
+import { deferJob } from "./deferred-jobs.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
 import { adoptHostnames } from "./host-names.ts";
@@ -50,6 +51,7 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
     translatePorts(service, stack);
     translateMounts(service, stack);
     translateLifecycle(service, stack);
+    deferJob(service, stack);
     if (readsContainerLabels(service, stack)) {
       findings.note(
         service.place,
