@@ -2,7 +2,7 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasAttemptFailed } from "../../swarm/manager/jobs/outcome.ts";
-import { isOfCurrentRun } from "../../swarm/manager/jobs/record.ts";
+import { hasNoReplicas, isOfCurrentRun, recordOf } from "../../swarm/manager/jobs/record.ts";
 import { isInCrashLoop, REPEATED_CRASHES } from "../../swarm/manager/orchestrator/tasks/crashes.ts";
 import { getsNewTask } from "../../swarm/manager/orchestrator/slots/eligibility.ts";
 import { stateSince, storedTimes, type TimeInputs } from "../../swarm/manager/orchestrator/inputs.ts";
@@ -219,11 +219,12 @@ function obstacle({ service, standing }: Rollout): Judgement {
   return pending("starting", reasons.find(Boolean));
 }
 
-/** Judges a job by its latest run. A scheduled job is always ready, because deploying it starts no run. */
+/** Judges a job by its latest run. Deploying one that is scheduled or has no replicas starts no run, so it is ready. */
 function jobVerdict(service: Service, tasks: readonly Task[], job: JobView): ServiceVerdict {
   const mode = service.spec?.mode;
   const run = job.active ?? job.last;
-  if (job.schedule !== "") return { ...ready, done: 0, wanted: 0, serving: [] };
+  if (job.schedule !== "" || (hasNoReplicas(service.spec) && !recordOf(service)))
+    return { ...ready, done: 0, wanted: 0, serving: [] };
 
   const own = tasks.filter((task) => isOfCurrentRun(task, service)).sort(byAge);
   const attempts = own.filter((task) => hasAttemptFailed(task, service));

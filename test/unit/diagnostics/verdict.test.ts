@@ -103,6 +103,13 @@ for (const [name, [replicas, change, cause, labels]] of Object.entries(firstDepl
   });
 }
 
+test("a job without replicas is ready", async (t) => {
+  const world = await swarm(t);
+  const mode = { case: "replicatedJob", value: { maxConcurrent: 0n, totalCompletions: 0n } };
+  await world.create("migrate", 1, { ...running("script"), mode });
+  assert.partialDeepStrictEqual(await world.wait(5_000), { result: "ready" });
+});
+
 test("a job whose task is held on its node says what it waits for", async (t) => {
   const world = await swarm(t);
   world.frozen.add("n1").add("n2");
