@@ -62,7 +62,7 @@ export function createSimEngine({
     },
     transfers: { stagingPath, isSuperseded: machine.isSuperseded },
     runtime: { images: store },
-    network: { ...networkOf(), ...trafficOf(machine, running), isSilent },
+    network: { ...networkOf(machine), ...trafficOf(machine, running), isSilent },
     events: { stream, tasks: new Emitter(), emit },
     defaults: { allowedDevices: [SHARED_DEVICE], cdiSpecDirs: [], stopTimeout: 10 },
     plugins: { volumeDrivers: () => (hasPlugin(machine.name) ? [PLUGIN] : []), onVolumeDriversChange: () => () => {} },
@@ -149,7 +149,7 @@ function containersOf(machine: SimMachine, clock: Clock, events: Emitter<EngineE
 }
 
 /** The kernel is not simulated: networks only exist, and every task is ready for its published ports. */
-function networkOf() {
+function networkOf(machine: SimMachine) {
   const networks = new Map<string, NetworkSpec>();
   const nothing = async () => {};
   return {
@@ -158,7 +158,7 @@ function networkOf() {
     create: async (spec: NetworkSpec) => void networks.set(spec.id, spec),
     hold: async () => new DisposableStack(),
     drivers: () => ["bridge", "host", "overlay"],
-    encryption: () => [],
+    encryption: () => (machine.hasWireguard ? ["wireguard" as const] : []),
     wireguard: () => undefined,
     enforcesPolicy: () => true,
     dataPaths: { blocked: () => [] },

@@ -75,6 +75,7 @@ export const EXTERNAL_VOLUME = "nas";
 export class SimMachine {
   /** How long the engine takes to answer a search for volumes. */
   volumeSearchMs = 0;
+  hasWireguard = false;
   readonly name: string;
   readonly containers = new Map<string, SimContainer>();
   /** The value tells a volume from an earlier one of the same name. */

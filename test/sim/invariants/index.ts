@@ -2,6 +2,7 @@
 import * as checks from "./checks.ts";
 import * as clients from "./clients.ts";
 import * as data from "./data.ts";
+import * as encryption from "./encryption.ts";
 import * as failover from "./failover.ts";
 import * as health from "./health.ts";
 import { pinnedSlotsKeepTheirHostNames } from "./host-names.ts";
@@ -33,6 +34,7 @@ export const invariants: Record<string, Invariant> = {
   ...checks,
   ...clients,
   ...data,
+  ...encryption,
   ...failover,
   ...health,
   pinnedSlotsKeepTheirHostNames,

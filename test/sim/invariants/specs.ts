@@ -151,6 +151,9 @@ export function obstacleOn(
   if (platforms.some(({ architecture }) => (architecture === "arm64") !== isArm(host))) return "has another platform";
   const needsPlugin = containerSpecOf(task.spec)?.mounts[0]?.volumeOptions?.driverConfig?.name === PLUGIN;
   if (needsPlugin && !hasPlugin(host)) return "lacks its volume plugin";
+  const needsWireguard = task.networks.some(({ network }) => network?.spec?.driverConfig?.options.encrypted);
+  const hasWireguard = node.description?.engine?.plugins.some(({ name }) => name === "wireguard");
+  if (needsWireguard && !hasWireguard) return "lacks WireGuard";
   if (hasHostPort(task) && others.some(hasHostPort)) return "has given its host port to another task";
   const replicas = others.filter((one) => one.serviceId === task.serviceId && isStaying(one));
   if (maxReplicas > 0 && replicas.length >= maxReplicas) return "has the maximum of its replicas";
