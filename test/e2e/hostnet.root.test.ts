@@ -465,6 +465,15 @@ describe("networks", () => {
     await eventually("the port is closed", async () => (await clientSeen("outside", url)) === "");
     assert.ok(await clientSeen("host", url));
     assert.match(await ok("run", "--rm", "alpine", "curl", "-s", "--max-time", "10", url), /client/);
+    let isRestarted = false;
+    const restarting = restart("SIGKILL").finally(() => {
+      isRestarted = true;
+    });
+    while (!isRestarted) {
+      assert.equal(await clientSeen("outside", url), "", "the port stays closed during a restart");
+      assert.equal(await clientSeen("outside", `http://${own}:8146/`), other);
+    }
+    await restarting;
     await iptables(`-I INPUT -s ${other} -j ACCEPT`);
     assert.equal(await awaitResponse("after an earlier rule has accepted the client", "outside", url), other);
     const bans = "set bans { type ipv4_addr; }; chain in { type filter hook input priority 0; ip saddr @bans reject; }";

@@ -239,4 +239,18 @@ describe("a swarm of our own", { skip }, () => {
     await eventually("it tries to start its manager", () => startManager.mock.callCount() > 0);
     assert.throws(() => promoted.node.control(), { code: "unavailable", message: /Manager is being prepared/ });
   });
+
+  it("that encrypts by default is neither created nor joined by a host without WireGuard", async (t) => {
+    const first = new Host("m2");
+    const lacking = new Host("w3");
+    t.after(() => Promise.all([first.dispose(), lacking.dispose()]));
+    Object.assign(lacking.executor, { wireguardObstacle: () => "no module", probePorts: assert.fail });
+    const at = `127.0.0.1:${await freePort()}`;
+    const request = { ...initRequest(), listenAddr: at, advertiseAddr: at, wireguardByDefault: true };
+    await assert.rejects(lacking.node.init(request), /but no module\. .*"swarm-default-encryption": "none"/);
+    await first.node.init(request);
+    const token = first.node.control().cluster().rootCa?.joinTokens?.worker ?? "";
+    await assert.rejects(lacking.join(at, token), /encrypts its networks with WireGuard, but no module/);
+    assert.equal(first.node.control().nodes().length, 1);
+  });
 });

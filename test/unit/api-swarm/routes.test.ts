@@ -104,6 +104,22 @@ test("init without an address uses the daemon's setting", async () => {
   assert.equal(other.swarm.inits[0]?.advertiseAddr, "10.0.0.1:2377");
 });
 
+test("init chooses the default encryption by the data path address, unless the request does", async () => {
+  const isEncrypted = async (body: object) => {
+    await using fake = await startFake();
+    await call(fake.path, "POST", "/swarm/init", { ListenAddr: "0.0.0.0:2377", ...body });
+    return fake.swarm.inits[0]?.wireguardByDefault;
+  };
+  assert.equal(await isEncrypted({}), false);
+  assert.equal(await isEncrypted({ AdvertiseAddr: "1.2.3.4" }), true);
+  assert.equal(await isEncrypted({ AdvertiseAddr: "[2a01::1]:2377" }), true);
+  assert.equal(await isEncrypted({ AdvertiseAddr: "eth0", DataPathAddr: "1.2.3.4" }), true);
+  assert.equal(await isEncrypted({ AdvertiseAddr: "1.2.3.4", DataPathAddr: "eth0" }), false);
+  assert.equal(await isEncrypted({ AdvertiseAddr: "1.2.3.4", DefaultEncryption: "none" }), false);
+  assert.equal(await isEncrypted({ DefaultEncryption: "wireguard" }), true);
+  assert.equal(await isEncrypted({ DefaultEncryption: "esp" }), undefined);
+});
+
 test("older clients cannot name pools or ports", async () => {
   await using fake = await startFake();
   await call(fake.path, "POST", "/v1.38/swarm/init", {
