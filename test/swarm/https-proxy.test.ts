@@ -4,6 +4,7 @@ import { once } from "node:events";
 import type { ServerResponse } from "node:http";
 import { connect } from "node:http2";
 import { createConnection } from "node:net";
+import { Agent } from "node:https";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { connect as tlsConnect } from "node:tls";
@@ -18,17 +19,18 @@ const upgrade = { headers: { connection: "upgrade", upgrade: "echo" } };
 
 test("only GET, HEAD and OPTIONS without a body or an upgrade share connections, each of them briefly", async (t) => {
   const proxy = await localProxy(t);
-  const seen: { port: number | undefined; closes: boolean }[] = [];
+  const seen: { socket: unknown; closes: boolean }[] = [];
   const { server } = await proxy.site("shop", A, {}, ({ socket, headers }) => {
-    seen.push({ port: socket.remotePort, closes: headers.connection === "close" });
+    seen.push({ socket, closes: headers.connection === "close" });
   });
   await proxy.start();
   const last = () => seen.at(-1) ?? assert.fail();
   for (const method of ["GET", "HEAD", "OPTIONS"]) {
+    seen.length = 0;
+    // Each of HAProxy's threads has its own connections.
     await eventually(`a ${method} reuses a connection`, async () => {
-      seen.length = 0;
-      for (const _ of [1, 2]) await proxy.fetch(URL_A, { method });
-      return seen[0]?.port === last().port;
+      for (const _ of [1, 2, 3]) await proxy.fetch(URL_A, { method });
+      return new Set(seen.map(({ socket }) => socket)).size < seen.length;
     });
   }
   const others = [
@@ -50,6 +52,22 @@ test("only GET, HEAD and OPTIONS without a body or an upgrade share connections,
   assert.notEqual((await proxy.echo(URL_A)).connection, connection);
   const open = () => new Promise((resolve) => server.getConnections((_, count) => resolve(count)));
   await eventually("the pool is empty", async () => (await open()) === 0);
+});
+
+test("under constant load, each period of reuse needs only about one connection for each client", async (t) => {
+  const proxy = await localProxy(t);
+  const { server } = await proxy.site("shop", A);
+  await proxy.start();
+  let connections = 0;
+  server.on("connection", () => connections++);
+  const agent = new Agent({ keepAlive: true });
+  t.after(() => agent.destroy());
+  const periods = new Set<number>();
+  const clients = Array.from({ length: 16 }, async () => {
+    while (periods.add(Math.floor(Date.now() / 250)).size < 8) await proxy.echo(URL_A, { agent });
+  });
+  await Promise.all(clients);
+  assert.ok(connections <= 2 * clients.length * periods.size, `${connections} connections`);
 });
 
 test("a GET without a response is repeated once, and no other request is", async (t) => {

@@ -22,6 +22,8 @@ export const SERVED_SOCKET = "skein-https-";
 const TRUSTED_HOPS = 3;
 /** A connection to a service gets requests for at most this long, because only a new one goes through the load balancer. */
 const REUSE_MS = 250;
+/** The connections of earlier periods count as idle until they are purged. Without room for them, HAProxy pools no new one. */
+const IDLE_SURPLUS = 256;
 
 export interface ProxyConfiguration {
   readonly hash: string;
@@ -143,7 +145,7 @@ backend ${name}:pool
   retry-on conn-failure empty-response
   option redispatch 1
   http-response set-log-level silent if { srv_name retry }
-  ${vip} pool-conn-name date(0,ms),div(${REUSE_MS}) pool-purge-delay ${REUSE_MS}ms
+  ${vip} pool-conn-name date(0,ms),div(${REUSE_MS}) pool-purge-delay ${REUSE_MS}ms pool-low-conn ${IDLE_SURPLUS}
   server retry abns@retry-${name} send-proxy-v2 pool-max-conn 0
 `;
 }
