@@ -2,7 +2,10 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { pinnedBy } from "../../src/swarm/manager/data/pins/pinned.ts";
+import { modelTask, pinnedBy } from "../../src/swarm/manager/data/pins/pinned.ts";
+import { pinRecordOf } from "../../src/swarm/manager/data/pins/records.ts";
+import { writeClaimsOf } from "../../src/swarm/manager/data/writers/programs.ts";
+import type { Reader } from "../../src/swarm/store/memory.ts";
 import { decodeObject } from "../../src/swarm/store/objects.ts";
 
 const read = (name: string) => readFileSync(new URL(`fixtures/${name}`, import.meta.url));
@@ -25,5 +28,20 @@ test("stored twins keep their order, and whether they run in parallel", () => {
       ["a", "b", false],
       ["c", "d", true],
     ],
+  );
+});
+
+test("a stored pin record has the ID of its volume, and still admits the stored service's program", () => {
+  const record = decodeObject("pin", read("pin-record-1.pb"), 1n);
+  const service = decodeObject("service", read("pin-record-service-1.pb"), 1n);
+  const view = { get: (_kind: string, id: string) => (id === record.id ? record : undefined) } as Reader;
+  const { pins, writers } = pinRecordOf("data", view);
+  assert.deepEqual(
+    pins.map(({ serviceName, slot, nodeId, provisional }) => [serviceName, slot, nodeId, provisional]),
+    [["db", 1n, "n1", false]],
+  );
+  assert.deepEqual(
+    writers.map(({ serviceName, program, isSingle }) => [serviceName, program, isSingle]),
+    [["db", writeClaimsOf(modelTask(service))[0]?.program, true]],
   );
 });
