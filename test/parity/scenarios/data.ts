@@ -33,6 +33,75 @@ export const data: readonly Scenario[] = [
     difference: waits,
   },
   {
+    name: "a database is renamed without --prune, and the old file is deployed again",
+    given: (o) => o.stack({ db }),
+    async when(o) {
+      await o.stack({ postgres: db });
+      await o.stack({ db }, "deploy --prune");
+    },
+    wanted: { running: { db: "v1" }, data: { data: ["v1"] }, overlaps: [], stopped: {}, outages: [] },
+    difference: {
+      aspects: ["data", "overlaps", "stopped", "outages"],
+      row: "a second service of one program",
+      sometimes: true,
+    },
+  },
+  {
+    name: "a stack and its volume are removed, and the database starts afresh on another node",
+    given: (o) => o.stack({ db }),
+    async when(o) {
+      await o.run("docker stack rm $STACK");
+      await o.until('on worker-1 docker volume rm "$STACK"_data');
+      await o.until('! docker network inspect "$STACK"_default');
+      await o.stack({ db: { ...db, node: "worker-2" } }, "TAG=v2 deploy");
+    },
+    wanted: { running: { db: "v2" }, data: { data: ["v2"] } },
+  },
+  {
+    name: "roles that differ only in variables share a volume from the first deploy",
+    given: (o) =>
+      o.stack({ web: { ...db, environment: { ROLE: "web" } }, worker: { ...db, environment: { ROLE: "worker" } } }),
+    when: (o) => o.run("docker service update -d --force $WEB"),
+    wanted: { running: { web: "v1", worker: "v1" }, data: { data: ["v1 v1 v1"] } },
+  },
+  {
+    name: "a web server, a worker and a reader share different volumes",
+    given: (o) =>
+      o.stack(
+        {
+          web: { volumes: ["data:/data"] },
+          worker: { volumes: ["data:/data", "static:/static"] },
+          reader: { volumes: ["static:/static:ro"] },
+        },
+        "deploy",
+        { volumes: { data: {}, static: {} } },
+      ),
+    when: (o) => o.run("TAG=v2 deploy"),
+    wanted: { running: { web: "v2", worker: "v2", reader: "v2" }, data: { data: ["v1 v1 v2 v2"] } },
+    difference: { aspects: ["data"], row: "spread, each node with its own volume", sometimes: true },
+  },
+  {
+    name: "a cluster grows from one member to three",
+    given: (o) => o.stack({ db: { volumes: ["data:/data"] } }),
+    when: (o) =>
+      o.stack({
+        db: { replicas: 3, volumes: ["data:/data"], deploy: { labels: { "skein.replica.volumes": "separate" } } },
+      }),
+    wanted: { running: { db: "v1 v1 v1" }, data: { data: ["v1", "v1", "v1"] }, overlaps: [] },
+  },
+  {
+    name: "the node of a database without a label is drained for a reboot",
+    alone: true,
+    given: (o) => o.stack({ db: { volumes: ["data:/data"] } }),
+    when: (o) =>
+      o.run(
+        "docker service ps --format '{{.Node}}' $DB >home; docker node update --availability drain $(cat home)",
+        "docker node update --availability active $(cat home)",
+      ),
+    wanted: { running: { db: "v1" }, data: { data: ["v1 v1"] } },
+    difference: { aspects: ["data"], row: "fails over, to an empty volume" },
+  },
+  {
     name: "a database is restarted by scaling to zero and back",
     given: (o) => o.stack({ db: { ...db, ...slow } }),
     async when(o) {
