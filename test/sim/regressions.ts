@@ -2400,4 +2400,23 @@ export const regressions: Record<string, Scenario> = {
       { do: "drain", host: "a" },
     ],
   },
+  "a rollback that waits for another writer does not keep restarting the version that failed": {
+    seed: 741000554,
+    stack: { a: { mount: "volume", onFailure: "rollback" } },
+    steps: [
+      { do: "rename", service: "a", to: "b" },
+      { do: "edit and deploy", service: "b", change: { program: "crashes while starting" } },
+    ],
+  },
+  "a task that starts after it was replaced is its replacement's predecessor": {
+    seed: 741000782,
+    stack: {
+      a: { replicas: 4, mount: "volume", stay: false, port: "host", parallelism: 2, rollback: { parallelism: 1 } },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mistyped: false }, wait: 4 },
+      { do: "rollback", service: "a", wait: 0 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
+    ],
+  },
 };

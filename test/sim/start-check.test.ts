@@ -612,7 +612,7 @@ test(
     };
     for (const name of ["first", "second"]) {
       await mountAs(name, `${bind.Source}/`);
-      assert.equal(shown(world), `waiting for node ${home}, which has volume ${name}`);
+      assert.match(shown(world), new RegExp(`^waiting for node ${home}, which has volume ${name}; `));
     }
     assert.doesNotMatch(warnings(world), /stays behind|returns to/);
     await mountAs("third", "/elsewhere");

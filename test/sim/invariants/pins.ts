@@ -1,17 +1,29 @@
 /** Neither a deploy nor a prune takes a pinned slot's pin, task or data away. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isGlobal } from "../scenario/workload.ts";
-import { allOf, type Invariant, isLive, isUp, type Observer, reasonOf, taskName } from "./observer.ts";
+import { isGlobal, JOB } from "../scenario/workload.ts";
+import {
+  allOf,
+  type Invariant,
+  isLive,
+  isPlaced,
+  isUp,
+  isWanted,
+  type Observer,
+  reasonOf,
+  taskName,
+} from "./observer.ts";
 import {
   awaitsItsData,
   containerSpecOf,
+  hasTombstone,
   isHeldBack,
   isPaused,
   joinsItsReplicas,
   keepsReplicasApart,
   meetsConstraints,
   mountSourceOf,
+  obstacleOn,
 } from "./specs.ts";
 
 /** Longer than any request takes. */
@@ -55,6 +67,41 @@ const waitsForDataAreShown: Invariant = (swarm, fail) =>
       return `${taskName(task)} ${waits ? "waits" : "does not wait"} for its data, and shows "${reasonOf(task)}"`;
     });
   }, fail);
+
+/** Only its own node can run a pinned slot, so no task without a pin takes the room that it needs there. */
+export const pinnedSlotsKeepTheirRoom: Invariant = (swarm, fail) =>
+  swarm.onAssignment((task) => {
+    if (swarm.intentOf(task).definition.stay || swarm.intentOf(task).name === JOB) return;
+    const node = swarm.view.get("node", task.nodeId);
+    const placed = swarm.view.tasksOfNode(task.nodeId).filter(isPlaced);
+    const others = placed.filter(({ id }) => id !== task.id);
+    for (const { serviceName, slot, nodeId, provisional, source } of swarm.pins) {
+      const service = nodeId === task.nodeId && !provisional && swarm.view.byName("service", serviceName);
+      if (!service || service.jobStatus || service.stopped || service.startHold || service.id === task.serviceId)
+        continue;
+      const ofSlot = swarm.view.tasksOfService(service.id).filter((other) => other.slot === slot);
+      const next = ofSlot.find(isWanted);
+      if (!next || mountSourceOf(next) !== source || ofSlot.some(isPlaced)) continue;
+      if (
+        !wasPinnedSince(swarm, service, swarm.decidedSince) ||
+        !swarm.historyOf(service.id).some((old) => old.slot === slot && swarm.containers.has(old.id))
+      )
+        continue;
+      if (!obstacleOn(node, next, others) && obstacleOn(node, next, placed))
+        fail(`${taskName(task)} takes the room of ${taskName(next)} on ${nodeId}`);
+    }
+  });
+
+export const noTaskIsSentToATombstone: Invariant = (swarm, fail) =>
+  swarm.onAssignment((task) => {
+    const { name, definition } = swarm.intentOf(task);
+    const source = mountSourceOf(task);
+    if (name === JOB || isGlobal(definition) || !swarm.cluster.host(task.nodeId).machine.isSealed(source)) return;
+    // The node may not have heard yet that a move back to it was committed.
+    if (swarm.pins.some((pin) => pin.source === source && pin.nodeId === task.nodeId && !pin.provisional)) return;
+    if (swarm.recentNodes(task.nodeId).every((node) => hasTombstone(node, source)))
+      fail(`${taskName(task)} is assigned to ${task.nodeId}, from which volume ${source} has moved away`);
+  });
 
 export const deploysKeepPinnedSlotsRunning = allOf(replacementsCanRun, waitsForDataAreShown);
 

@@ -176,6 +176,10 @@ export const recentTasksOn = (swarm: Observer, nodeId: string): Task[] =>
 export const wasJustWanted = (swarm: Observer, task: Task): boolean =>
   swarm.timesOf(task).givenUp >= swarm.decidedSince || swarm.predatesRestore(task);
 
+/** Whether the node has reported that it refuses the volume's name. */
+export const hasTombstone = (node: Node | undefined, volume: string): boolean =>
+  node?.volumeCopies.some(({ name, tombstone }) => tombstone && name === volume) === true;
+
 /** Whether the scheduler could certainly have put the task there. */
 export function fits(
   swarm: Observer,
@@ -183,6 +187,8 @@ export function fits(
   nodeId: string,
   counts = (other: Task) => other.id !== task.id,
 ): boolean {
+  if (mountSourcesOf(task).some((source) => swarm.recentNodes(nodeId).some((node) => hasTombstone(node, source))))
+    return false;
   const others = recentTasksOn(swarm, nodeId).filter(counts);
   return swarm.recentNodes(nodeId).every((node) => !obstacleOn(node, task, others, (one) => wasJustWanted(swarm, one)));
 }

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { isUp } from "../invariants/observer.ts";
 import type { Step } from "../scenario/types.ts";
 import type { Definition } from "../scenario/workload.ts";
-import { type ScriptedWorld, script } from "./script.ts";
+import { later, type ScriptedWorld, script } from "./script.ts";
 
 const database = { mount: "volume" } as const;
 const redeploy: Step[] = [{ do: "stack rm", wait: 4 }, { do: "deploy" }];
@@ -162,3 +162,44 @@ script(
     assert.deepEqual([world.nodesOf("a"), world.shown("a")], [[next], ""]);
   },
 );
+
+/** Each replica reserves half of a node, so some of `b` are pending. */
+const crowded = { a: { ...database, reserve: "memory" }, b: { replicas: 9, reserve: "memory" } } as const;
+const losses: Record<string, (home: string) => Step[]> = {
+  "a reboot": (host) => [{ fault: "power loss", host, seconds: 1, wait: 30 }],
+  "a drain": (host) => [
+    { do: "drain", host, wait: 30 },
+    { do: "activate", host, wait: 30 },
+  ],
+  "a stop for a backup": () => [{ do: "run a job", service: "a", access: "stopped", wait: 60 }],
+  "a failing release": () => [
+    { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 60 },
+    { do: "edit and deploy", service: "a", change: { program: "server" }, wait: 60 },
+  ],
+  "stack rm and a new deploy": () => [...redeploy, later, ...redeploy, later, ...redeploy, later],
+};
+for (const [loss, steps] of Object.entries(losses)) {
+  script(
+    `a pending replica does not take a database's room after ${loss}`,
+    { a: crowded.a, b: { reserve: "memory" } },
+    async (world) => {
+      const home = world.homeOf("a");
+      await world.play({ do: "edit and deploy", service: "b", change: crowded.b, wait: 30 });
+      assert.match(world.shown("b"), /insufficient resources/);
+      await world.play(...steps(home));
+      assert.deepEqual(world.nodesOf("a"), [home]);
+      await world.play({ do: "scale", service: "a", replicas: 0, wait: 30 });
+      assert.equal(world.nodesOf("b").filter((node) => node === home).length, 2);
+    },
+  );
+}
+
+script("no task goes to the node from which its volume has moved away", { a: database }, async (world) => {
+  const former = world.homeOf("a");
+  const home = former === "w1" ? "w2" : "w1";
+  await world.play({ do: "move", service: "a", to: home, wait: 60 }, { do: "unpin", service: "a" });
+  for (const host of ["m1", "m2", "w1", "w2"]) if (host !== former) await world.play({ do: "drain", host, wait: 20 });
+  assert.match(world.shown("a"), new RegExp(`^waiting for another node: volume a_data has moved away from ${former}`));
+  await world.play({ do: "activate", host: home, wait: 20 });
+  assert.deepEqual(world.nodesOf("a"), [home]);
+});

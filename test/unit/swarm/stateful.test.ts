@@ -198,7 +198,12 @@ test("stay: the task is pending while its node is down, and starts there after t
   const { nodeId } = world.task(db);
   await world.lose(nodeId, 3_600_000);
   assert.equal(stateOf(world.task(db)), TaskState.PENDING);
-  assert.equal(taskError(world.task(db)), `waiting for node ${nodeId}, which has volume data`);
+  assert.match(
+    taskError(world.task(db)),
+    new RegExp(
+      `^waiting for node ${nodeId}, which has volume data; if that node is lost, 'skein service release \\w+.1'`,
+    ),
+  );
   world.stopMs = 10_000;
   await world.regain(nodeId, 9_000);
   assert.equal(stateOf(world.task(db)), TaskState.READY);
@@ -276,7 +281,7 @@ test("stay: the label pins a running service, also when the same update replaces
   const node = world.control.node(old.nodeId);
   assert.ok(node?.spec);
   const { steps } = world.control.previewNode(node.id, versionOf(node), { ...node.spec, availability: DRAIN });
-  const why = `waiting for node ${node.id}, which has bind mount /srv/db`;
+  const why = `waiting for node ${node.id}, which has bind mount /srv/db; make that node active`;
   assert.equal(steps.find(({ serviceId }) => serviceId === db.id)?.why, why);
   await world.setNode(node.id, { availability: DRAIN });
   await world.run(1_000);
@@ -299,13 +304,23 @@ test("release: refused while the task runs; after the node's removal it moves wi
   await world.lose(nodeId, 1_000);
   await world.control.removeNode(nodeId, true);
   await world.run(60_000);
-  assert.equal(taskError(world.task(db)), `waiting for removed node ${nodeId}, which has volume data`);
+  assert.match(
+    taskError(world.task(db)),
+    new RegExp(
+      `^waiting for removed node ${nodeId}, which has volume data; if that node is lost, 'skein service release \\w+.1'`,
+    ),
+  );
   await world.control.releaseSlot(db.id, 1n);
   await world.run(1_000);
   const moved = world.running(db.id)[0]?.nodeId ?? "";
   assert.deepEqual(world.nodesOf(backup), [moved]);
   await world.lose(moved, 60_000);
-  assert.equal(taskError(world.task(db)), `waiting for node ${moved}, which has volume data`);
+  assert.match(
+    taskError(world.task(db)),
+    new RegExp(
+      `^waiting for node ${moved}, which has volume data; if that node is lost, 'skein service release \\w+.1'`,
+    ),
+  );
 });
 
 test("release: accepted right after scaling to 0, before the orchestrator has removed the task", async (t) => {

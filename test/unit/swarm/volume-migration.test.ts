@@ -47,7 +47,12 @@ test("until the migration, a task is replaced on its own node, and a slot that n
   const db = await world.earlier();
   const { nodeId } = world.task(db);
   await world.lose(nodeId, 120_000);
-  assert.equal(taskError(world.task(db)), `waiting for node ${nodeId}, which has volume data`);
+  assert.match(
+    taskError(world.task(db)),
+    new RegExp(
+      `^waiting for node ${nodeId}, which has volume data; if that node is lost, 'skein service release \\w+.1'`,
+    ),
+  );
   await world.regain(nodeId);
   await world.update(db, force);
   assert.deepEqual(

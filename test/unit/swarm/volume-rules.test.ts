@@ -69,7 +69,12 @@ test("only a plain volume that the service writes pins it", async (t) => {
   assert.deepEqual([origins(world, db), world.control.pins().map(({ source }) => source)], [["default"], ["own"]]);
   const { nodeId } = world.task(db);
   await world.lose(nodeId, 600_000);
-  assert.equal(errors(world, db), `waiting for node ${nodeId}, which has volume own`);
+  assert.match(
+    errors(world, db),
+    new RegExp(
+      `^waiting for node ${nodeId}, which has volume own; if that node is lost, 'skein service release \\w+.1'`,
+    ),
+  );
   await world.regain(nodeId);
   await world.update(db, label(STAY));
   assert.deepEqual(

@@ -29,6 +29,7 @@ const MAX_NEW_AMOUNTS = 20;
 const DEBOUNCE_MS = 1;
 
 type Decision = Placement & { readonly message: string; readonly remarks?: PinnedPlacement["remarks"] };
+type Refuse = (task: Task, reason: string, cause?: string) => void;
 
 const isWaiting = (task: Task) => task.status?.state === TaskState.PENDING && task.desiredState <= TaskState.COMPLETE;
 
@@ -130,7 +131,7 @@ export class Scheduler {
     const placements: Decision[] = [];
     const reasons = new Map<string, string>();
     let newAmounts = 0;
-    const refuse = ({ id, status }: Task, reason: string, cause = reason) => {
+    const refuse: Refuse = ({ id, status }, reason, cause = reason) => {
       const isSameCause = this.#waiting.get(id)?.cause === cause;
       this.#waiting.set(id, { cause });
       if (status?.err === reason) return;
@@ -140,6 +141,18 @@ export class Scheduler {
     const due = this.#data.beginPass(this.#due());
     const [held, tasks] = split(due, (task) => holdOf(task) !== "");
     for (const task of held) refuse(task, holdOf(task));
+    const [first, others] = split(tasks, (task) => this.#data.hasPrecedence(task));
+    this.#place(first, now, placements, refuse);
+    {
+      using _room = this.#data.keepRoomFrom(others, this.#nodes, now);
+      this.#place(others, now, placements, refuse);
+    }
+    await this.#write(placements, reasons);
+    await this.#data.finishPass();
+  }
+
+  #place(tasks: Task[], now: number, placements: Decision[], refuse: Refuse): void {
+    if (tasks.length === 0) return;
     const [preassigned, free] = split(tasks, (task) => task.nodeId !== "" || hasPreference(task, this.#store.view));
     const all = this.#nodes.all();
     for (const task of preassigned) {
@@ -168,8 +181,6 @@ export class Scheduler {
       );
       for (const task of placed.unplaced) refuse(task, placed.explanation, placed.cause);
     }
-    await this.#write(placements, reasons);
-    await this.#data.finishPass();
   }
 
   async #write(placements: Decision[], reasons: Map<string, string>): Promise<void> {

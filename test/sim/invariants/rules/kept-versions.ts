@@ -5,7 +5,16 @@ import type { SimContainer, SimMount } from "../../fakes/machine.ts";
 import { prerequisiteOf } from "../../scenario/workload.ts";
 import { onReplacement } from "../causes.ts";
 import { allOf, hasExited, type Invariant, isSameVersion, type Observer, REACTION_MS, taskName } from "../observer.ts";
-import { containerSpecOf, isFinal, isOutdated, isPaused, isStateful, mountSourceOf, rolloutOf } from "../specs.ts";
+import {
+  containerSpecOf,
+  isFinal,
+  isOutdated,
+  isPaused,
+  isStateful,
+  mountSourceOf,
+  mountSourcesOf,
+  rolloutOf,
+} from "../specs.ts";
 import {
   isKept,
   servicesAtCreation,
@@ -23,14 +32,28 @@ import { BatchMembers, isProtected } from "./batch-members.ts";
 /** A restart with the kept version must be `Running` for this long. */
 const RECOVERY_MS = 60_000;
 
-/** `skein.after` and the wait for a pinned slot's data keep earlier versions by their own rules. */
+/** `skein.after` and the waits for a pinned slot's data or for another writer keep earlier versions by their own rules. */
 function mayKeepForOtherReason(swarm: Observer, task: Task, service: Service): boolean {
   const { name, definition } = swarm.intentOf(service);
   const hasOwnConstraints = !isDeepStrictEqual(
     task.spec?.placement?.constraints ?? [],
     service.spec?.task?.placement?.constraints ?? [],
   );
-  return prerequisiteOf(name, definition) !== undefined || (definition.stay === true && hasOwnConstraints);
+  if (prerequisiteOf(name, definition) !== undefined) return true;
+  return definition.stay === true && (hasOwnConstraints || bringsNewWriter(swarm, task, service));
+}
+
+/** Whether the spec, unlike the task, puts its program on a volume that another service mounts. */
+function bringsNewWriter(swarm: Observer, task: Task, service: Service): boolean {
+  const next = { ...task, spec: service.spec?.task };
+  const programOf = ({ spec }: Task) => {
+    const { image = "", command, args } = containerSpecOf(spec) ?? {};
+    return [image.split(/[:@]/)[0], command, args];
+  };
+  const isSameProgram = isDeepStrictEqual(programOf(task), programOf(next));
+  const added = mountSourcesOf(next).filter((source) => !isSameProgram || !mountSourcesOf(task).includes(source));
+  const mountsAdded = (other: Task) => mountSourcesOf(other).some((source) => added.includes(source));
+  return swarm.tasks.values().some((other) => other.serviceId !== service.id && mountsAdded(other));
 }
 
 const hasItsNetworks = (task: Task, { spec }: Service): boolean =>

@@ -137,7 +137,10 @@ function checkSource(pin: VolumePin, isOutdated: boolean, force: boolean, known:
     .tasksOfNode(pin.nodeId)
     .find((task) => stateOf(task) === TaskState.RUNNING && placeOfTask(task, view) === placeOfPin(pin));
   if ((running || !force) && known.on(pin.nodeId, pin.source)?.status === "current") {
-    throw conflict(`${pin.hostname} is up and has the current copy of ${storage}: use 'skein service move'`);
+    throw conflict(
+      `${pin.hostname} is up and has the current copy of ${storage}: use 'skein service move'. ` +
+        `To use the other node's volume instead, run 'skein service stop ${pin.serviceName}', and add --force`,
+    );
   }
   if (running) throw conflict(`task ${taskContainerName(running)} is running with ${storage} on ${pin.hostname}`);
 }

@@ -9,6 +9,7 @@ import { mountsOf, pinnableStorageOf } from "../../../volumes/storage.ts";
 import { evict } from "../../orchestrator/evict.ts";
 import { isDesiredRunning, isJob, isOnNode, isScaledToZero, stateOf } from "../../tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
+import { becomePredecessor } from "../placement/predecessor.ts";
 import { admitWriter, editWriters } from "../writers/admission.ts";
 import { replicasOf, slotModels, writtenStorage } from "../writers/programs.ts";
 import { endSingleReplica, hasWrittenData } from "../writers/replicas.ts";
@@ -91,6 +92,7 @@ export function recordTaskStatus(tx: Transaction, before: Task, task: Task, wall
   recordVolumesWithOptions(tx, task.serviceId, task.status?.mounts?.volumesWithOptions ?? [], wall);
   confirmPins(tx, task);
   endOutdatedPins(tx, task);
+  becomePredecessor(tx, before, task);
   recordHostnames(tx, task.serviceId);
   // A successor may have been on its way to another node when the store was migrated.
   if (stateOf(before) < TaskState.RUNNING) evictIfAwayFromPins(tx, task, wall, before);

@@ -1,6 +1,6 @@
 /**
- * Delays a stack's first pins until its groups are known. The stock client creates a file's services one by one, in any
- * order, and does not say which they are. `skein deploy` does, so its services do not wait.
+ * Delays a new stack's tasks until its groups, and the room that its pinned slots need, are known. The stock client
+ * creates a file's services one by one, in any order, and does not say which they are. `skein deploy` names the groups.
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Clock } from "../../../../base/time/clock.ts";
@@ -9,8 +9,25 @@ import { stackOf } from "../../../specs/start-order.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { groupVolumes, peerNames } from "../pins/groups.ts";
 import { canBePinned, isPinTurnedOff, plainVolumes } from "../pins/pinned.ts";
+import { allPins } from "../pins/records.ts";
+import { needsRoom } from "./kept-room.ts";
 
 const QUIET_MS = 3_000;
+
+function mayJoinGroup(task: Task, service: Service, view: Reader): boolean {
+  if (!canBePinned(service) || isPinTurnedOff(service)) return false;
+  // A reader is not pinned until its writer exists.
+  if (groupVolumes(task, service).length + plainVolumes(task, service).length === 0) return false;
+  return !isComposeService(service) || !peerNames(service).every((name) => view.byName("service", name));
+}
+
+/** A stack that is deployed again may create its pinned services last. */
+const mayTakeRoom = (task: Task, service: Service, view: Reader): boolean =>
+  needsRoom(task) &&
+  allPins(view).some(
+    ({ serviceName, predatesService }) =>
+      serviceName.startsWith(`${stackOf(service.spec)}_`) && (predatesService || !view.byName("service", serviceName)),
+  );
 
 export class NewStacks {
   readonly #clock: Clock;
@@ -39,10 +56,8 @@ export class NewStacks {
   /** Whether a task that no pin places must wait. If so, it is retried afterwards. */
   delays(task: Task, service: Service, view: Reader): boolean {
     const growing = this.#growing.get(stackOf(service.spec));
-    if (!growing || task.predecessor || !canBePinned(service) || isPinTurnedOff(service)) return false;
-    // A reader is not pinned until its writer exists.
-    if (groupVolumes(task, service).length + plainVolumes(task, service).length === 0) return false;
-    if (isComposeService(service) && peerNames(service).every((name) => view.byName("service", name))) return false;
+    if (!growing || task.predecessor || !(mayJoinGroup(task, service, view) || mayTakeRoom(task, service, view)))
+      return false;
     growing.taskIds.add(task.id);
     return true;
   }

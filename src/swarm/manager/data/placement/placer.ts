@@ -28,6 +28,7 @@ import { type Binding, bindingOf } from "./binding.ts";
 import type { NewStacks } from "./new-stacks.ts";
 import { placeAfterPredecessor } from "./predecessor.ts";
 import { placeAvoidingPressure } from "../../scheduler/disk-pressure.ts";
+import { FilterPipeline } from "../../scheduler/filters.ts";
 import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { type Placed, placeTasks } from "../../scheduler/place.ts";
 import { nodeNameOf, nameOf } from "../../../status/names.ts";
@@ -35,7 +36,7 @@ import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch, volumesWithOptions } from "./first-pin.ts";
 import type { VolumeSearches } from "./volume-searches.ts";
 import { storedPins, allows, withPins, excludesNode, pinnedSources } from "../pins/pins.ts";
-import { pinWaitText } from "./wait-texts.ts";
+import { movedAwayText, pinWaitText } from "./wait-texts.ts";
 
 export interface PinnedPlacement extends Placed {
   /** The note and the warning to show with the task that was placed. */
@@ -101,8 +102,9 @@ export class PinnedPlacer {
       return bySlot.map((task) => this.#placePinned(service, task, all, now));
     }
     const due = tasks.filter((task) => !service || !this.#inputs?.stacks.delays(task, service, this.#view));
-    const isHeld = due.some((task) => holdsAgainst(this.#holds, task).length > 0);
-    if (!isHeld) return [this.#placeByPreference(due, all, now, all)];
+    const isRestricted = (task: Task) =>
+      holdsAgainst(this.#holds, task).length > 0 || all.some((info) => this.#tombstoneFor(task, info));
+    if (!due.some(isRestricted)) return [this.#placeByPreference(due, all, now, all)];
     return due.map((task) => this.#placeUnpinned(task, all, now));
   }
 
@@ -115,9 +117,31 @@ export class PinnedPlacer {
     const holds = holdsAgainst(this.#holds, task).filter(({ nodeId }) => !isLost(this.#view.get("node", nodeId)));
     const free = all.filter(({ node }) => !holds.some(({ nodeId }) => nodeId === node.id));
     const home = holds.find(({ nodeId }) => nodeId === task.predecessor?.nodeId);
-    const placed = this.#placeByPreference([task], all, now, home ? [] : free);
+    const placed = this.#placeOne(task, all, now, home ? [] : free);
     const hold = home ?? holds[0];
     return hold ? { ...placed, explanation: hold.reason, cause: hold.reason } : placed;
+  }
+
+  /** A node refuses the name of a volume that has moved away from it. The report of its return may follow the pin. */
+  #tombstoneFor(task: Task, { node }: NodeInfo): string | undefined {
+    const isBack = (name: string) => this.#pins.some((pin) => pin.source === name && pin.nodeId === node.id);
+    return node.volumeCopies.find(
+      ({ tombstone, name }) => tombstone && pinnedSources(task).includes(name) && !isBack(name),
+    )?.name;
+  }
+
+  #placeOne(task: Task, all: NodeInfo[], now: number, allowed: NodeInfo[]): Placed {
+    const refusing = allowed.filter((info) => this.#tombstoneFor(task, info));
+    const placed = this.#placeByPreference(
+      [task],
+      all,
+      now,
+      allowed.filter((info) => !refusing.includes(info)),
+    );
+    const fitting = placed.unplaced.length > 0 && refusing.find((info) => new FilterPipeline(task, all).check(info));
+    if (!fitting) return placed;
+    const explanation = movedAwayText(fitting.node, this.#tombstoneFor(task, fitting) ?? "");
+    return { placements: [], unplaced: [task], explanation };
   }
 
   #placeByPreference(tasks: readonly Task[], all: NodeInfo[], now: number, allowed: NodeInfo[]): Placed {
@@ -214,20 +238,7 @@ export class PinnedPlacer {
   #placeForGroup(service: Service, task: Task, binding: Binding, all: NodeInfo[], now: number, among: NodeInfo[]) {
     const constraints = [service, ...binding.followers].flatMap(({ spec }) => constraintsOf(spec?.task) ?? []);
     const common = binding.followers.length > 0 ? among.filter(({ node }) => meets(node, constraints)) : [];
-    const allowed = common.length > 0 ? common : among;
-    // A node refuses the name of a volume that has moved away from it.
-    const names = pinnedSources(binding.model);
-    const usable = allowed.filter(
-      ({ node }) => !node.volumeCopies.some((copy) => copy.tombstone && names.includes(copy.name)),
-    );
-    return this.#place(
-      service,
-      task,
-      binding,
-      all,
-      now,
-      binding.bound.length === 0 && usable.length > 0 ? usable : allowed,
-    );
+    return this.#place(service, task, binding, all, now, common.length > 0 ? common : among);
   }
 
   #place(service: Service, task: Task, { bound }: Binding, all: NodeInfo[], now: number, among: NodeInfo[]): Placed {
@@ -240,7 +251,7 @@ export class PinnedPlacer {
       .filter(({ node }) => !isLost(node))
       .map(holdOn)
       .find(Boolean);
-    const placed = this.#placeByPreference([task], all, now, allowed);
+    const placed = this.#placeOne(task, all, now, allowed);
     const info = allowed.find(({ node }) => node.id === placed.placements[0]?.nodeId);
     if (info) this.#pins = withPins(this.#pins, service, task, info.node);
     if (!info && hold) return refuse(hold.reason);
@@ -249,7 +260,7 @@ export class PinnedPlacer {
       this.#known ??= new KnownCopies(this.#view.all("node"), this.#pins);
       return this.#known;
     };
-    const explain = (text: string) => pinWaitText(nameOf(service), bound, allowed, text, copies, this.#view);
+    const explain = (text: string) => pinWaitText(nameOf(service), task.slot, bound, allowed, text, copies, this.#view);
     return { ...refuse(explain(placed.explanation)), cause: explain(placed.cause ?? placed.explanation) };
   }
 }

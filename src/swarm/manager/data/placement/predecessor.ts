@@ -6,6 +6,7 @@ import { create } from "@bufbuild/protobuf";
 import { type Predecessor, PredecessorSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../store/memory.ts";
+import type { Transaction } from "../../../store/transaction.ts";
 import { isBindPath, nodeStorageOf, storageName } from "../../../volumes/storage.ts";
 import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { type Placement, placeTasks } from "../../scheduler/place.ts";
@@ -88,16 +89,18 @@ export function placeAfterPredecessor(
   return placements[0];
 }
 
-/** A start-first successor may have been created before the task that it replaces had started. */
-function currentPredecessor(task: Task, view: Reader): Predecessor | undefined {
-  const isServing = (other: Task) => other.slot === task.slot && isDesiredRunning(other) && hasStarted(other);
-  const serving = task.startFirst && task.predecessor && view.tasksOfService(task.serviceId).find(isServing);
-  return serving ? asPredecessor(serving) : task.predecessor;
+/** A task may start after its replacement has been created. Call this in the transaction that stores its status. */
+export function becomePredecessor(tx: Transaction, before: Task, task: Task): void {
+  if (hasStarted(before) || !hasStarted(task) || writtenSources(task).length === 0) return;
+  for (const next of tx.tasksOfService(task.serviceId)) {
+    if (next.slot === task.slot && next.nodeId === "" && isDesiredRunning(next) && byAge(task, next) < 0)
+      tx.update("task", { ...next, predecessor: asPredecessor(task) });
+  }
 }
 
 /** What to report when `task` is placed on the node `nodeId`; "" if no data is left behind. */
 export function moveWarning(task: Task, nodeId: string, view: Reader): string {
-  const predecessor = currentPredecessor(task, view);
+  const { predecessor } = task;
   if (!predecessor || nodeId === "" || predecessor.nodeId === nodeId) return "";
   const isPinnedThere = (source: string) =>
     allPins(view).some((pin) => pin.source === source && pin.nodeId === nodeId && pin.moved);

@@ -5,10 +5,11 @@ import type { Reader } from "../../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { isAccessTask } from "../../../volumes/access.ts";
 import type { NodeCallers } from "../../../volumes/volume-search.ts";
-import type { NodeInfo } from "../../scheduler/nodes.ts";
+import type { NodeInfo, NodeSet } from "../../scheduler/nodes.ts";
 import { failJob, lostRestore } from "../moves/access.ts";
 import { recordVolumesWithOptions } from "../pins/changes.ts";
 import { concernsAccessJobs, freesPinned, mayConcernData } from "./assignment.ts";
+import { keepRoom, needsRoom, roomPinOf } from "./kept-room.ts";
 import { NewStacks } from "./new-stacks.ts";
 import { type PinnedPlacement, PinnedPlacer } from "./placer.ts";
 import { SEARCH_LIFETIME_MS, VolumeSearches } from "./volume-searches.ts";
@@ -23,6 +24,8 @@ export class DataScheduling {
   readonly #awaitingData = new Set<string>();
   /** The pending jobs with `skein.volume.access`, whose placement depends on the pins of other services. */
   readonly #accessJobs = new Set<string>();
+  /** The tasks for which room was kept when tasks that need room were last tried. */
+  readonly #roomHolders = new Set<string>();
   readonly #withOptions: NonNullable<PinnedPlacement["withOptions"]>[] = [];
   readonly #lostRestores: [taskId: string, reason: string][] = [];
   #cancelTimer: (() => void) | undefined;
@@ -48,7 +51,10 @@ export class DataScheduling {
     }
     if (this.#accessJobs.size > 0 && changes.some(concernsAccessJobs)) this.#retryAll(this.#accessJobs);
     if (this.#awaitingData.size > 0 && changes.some(mayConcernData)) this.#retryAll(this.#awaitingData);
-    return changes.some(freesPinned);
+    const mayFreeRoom = ({ kind, object }: StoreChange) => kind !== "task" || this.#roomHolders.has(object.id);
+    if (this.#roomHolders.size === 0 || !changes.some(mayFreeRoom)) return changes.some(freesPinned);
+    this.#roomHolders.clear();
+    return true;
   }
 
   #retryAll(ids: ReadonlySet<string>): void {
@@ -71,6 +77,22 @@ export class DataScheduling {
       if (reason) this.#lostRestores.push([task.id, reason]);
       return !reason;
     });
+  }
+
+  /** Whether the task may use the room that is kept on its data's node, and so is placed before the others. */
+  hasPrecedence(task: Task): boolean {
+    return needsRoom(task) && (isAccessTask(task) || roomPinOf(task, this.#store.view) !== undefined);
+  }
+
+  /** Keeps the pinned slots' room from `tasks`, until the result is disposed. */
+  keepRoomFrom(tasks: readonly Task[], nodes: NodeSet, now: number): Disposable {
+    const kept = tasks.some(needsRoom) ? keepRoom(nodes, this.#awaitingData, this.#store.view, now) : [];
+    for (const { task } of kept) this.#roomHolders.add(task.id);
+    return {
+      [Symbol.dispose]() {
+        for (const { task, nodeId } of kept) nodes.get(nodeId)?.remove(task.id);
+      },
+    };
   }
 
   /** Like `placeTasks`, for each group of tasks. */

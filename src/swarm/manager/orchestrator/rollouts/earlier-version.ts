@@ -21,7 +21,7 @@ import { isEligible } from "../slots/eligibility.ts";
 import { byDigest } from "../fetching/fetch-rules.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import type { SlotHistory } from "../slots/slot.ts";
-import { isUpdatePaused } from "../updates/update-status.ts";
+import { isRollingBack, isUpdatePaused } from "../updates/update-status.ts";
 import { hasExitedByItself } from "../tasks/restarts.ts";
 import { isOnTrial } from "./record.ts";
 import { isOvertaken, startsOf, withStarts } from "./started-data.ts";
@@ -65,7 +65,8 @@ export function withEarlierVersion(
 }
 
 function whileDataIsAwaited(model: Task, world: OrchestratorInputs): EarlierVersion | undefined {
-  const isBlocked = blockedUpdateWait(model, world) !== undefined;
+  const isUnwanted = isRollingBack(world.service) && hasStoppedWorking(model, world);
+  const isBlocked = !isUnwanted && blockedUpdateWait(model, world) !== undefined;
   const constraints = constraintsWithData(model, world) ?? (isBlocked ? constraintsIn(model.spec) : undefined);
   return constraints && { model, constraints };
 }
