@@ -1,10 +1,13 @@
 /** Sends API requests to the console's server, with this tab's session. */
-import { useEffect, useReducer, useState } from "preact/hooks";
-import { connection, onOpen, onDisconnect } from "./subscriptions.ts";
+import { useEffect, useReducer, useRef, useState } from "preact/hooks";
+import { connection, onOpen, onDisconnect, onDropData } from "./subscriptions.ts";
 import { currentSession, whenInSession } from "./session.ts";
-import { useLoading } from "./loading.tsx";
+import { useLoading, useStaleNotice } from "./loading.tsx";
 
 const RETRY_MS = 1_000;
+const REFRESH_MS = 10_000;
+/** The interval of a request that is too costly to repeat, or whose result cannot change. */
+export const ONCE = Number.POSITIVE_INFINITY;
 
 /** The connection was lost before the response arrived. */
 class ConnectionLost extends Error {}
@@ -13,18 +16,20 @@ class ConnectionLost extends Error {}
  * Aborts pending requests on disconnect. They would otherwise hang and use up the browser's six connections per host.
  */
 let inFlight = new AbortController();
-onDisconnect(() => {
+function abortRequests(): void {
   inFlight.abort();
   inFlight = new AbortController();
-});
+}
+onDisconnect(abortRequests);
+onDropData(abortRequests);
 
 /** Sends a GET request, or a POST request if there is a `body`. */
-export async function apiRequest<T>(path: string, body?: unknown): Promise<T> {
+export async function apiRequest<T>(path: string, body?: unknown, signal?: AbortSignal): Promise<T> {
   const {
     ok,
     status,
     answer: result,
-  } = await fetchJson(path, body).catch((cause: unknown) => {
+  } = await fetchJson(path, body, signal).catch((cause: unknown) => {
     const advice = body === undefined ? "" : "; check whether the change was applied";
     throw new ConnectionLost(`The connection was lost before the response arrived${advice}.`, { cause });
   });
@@ -32,7 +37,7 @@ export async function apiRequest<T>(path: string, body?: unknown): Promise<T> {
   throw new Error((result as { message?: string }).message ?? `status ${status}`);
 }
 
-async function fetchJson(path: string, body: unknown) {
+async function fetchJson(path: string, body: unknown, signal: AbortSignal | undefined) {
   // A change does not wait: it must not be applied at some later sign-in.
   if (body === undefined) await whenInSession();
   const response = await fetch(path, {
@@ -41,7 +46,7 @@ async function fetchJson(path: string, body: unknown) {
       authorization: `Bearer ${currentSession()}`,
       ...(body !== undefined && { "content-type": "application/json" }),
     },
-    signal: inFlight.signal,
+    signal: signal ? AbortSignal.any([signal, inFlight.signal]) : inFlight.signal,
     ...(body !== undefined && { body: JSON.stringify(body) }),
   });
   const { ok, status } = response;
@@ -62,47 +67,57 @@ export function whenWorthRetrying(error: unknown, retry: () => void): () => void
 export interface Loadable<T> {
   readonly value: T | undefined;
   readonly error: string;
+  /** When the value arrived, in milliseconds since the epoch. */
+  readonly at: number;
+  /** False while the value is that of an earlier `path` or `when`. */
+  readonly isCurrent: boolean;
+  /** Fetches it again now. */
+  readonly refresh: () => void;
 }
 
 /**
- * Fetches `path`, and refetches when `when` changes or after an outage that made it fail. The previous value is
- * retained meanwhile. An empty path fetches nothing.
+ * Fetches `path`, and keeps it up to date: `everyMs` after each response while the tab is visible, when `when` changes,
+ * and after an outage. The previous value is retained meanwhile, and the page states its age if a request fails. An
+ * empty path fetches nothing.
  */
-export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
-  const [result, set] = useState<Loadable<T>>({ value: undefined, error: "" });
+export function useApi<T>(path: string, when: unknown = 0, everyMs = REFRESH_MS): Loadable<T> {
+  const key = JSON.stringify([path, when]);
+  const [result, set] = useState({ value: undefined as T | undefined, error: "", at: 0, key: "" });
+  const [round, refresh] = useReducer<number, void>((n) => n + 1, 0);
   useLoading(path !== "" && result.value === undefined && result.error === "");
-  const [losses, refetch] = useReducer<number, void>((n) => n + 1, 0);
+  useStaleNotice(path !== "" && result.error !== "" ? result.at : 0, result.error);
+  const isFetching = useRef(false);
   useEffect(() => {
     if (path === "") return;
-    let current = true;
+    const stop = new AbortController();
     let forget = () => {};
-    apiRequest<T>(path).then(
-      (value) => current && set({ value, error: "" }),
+    isFetching.current = true;
+    const settle = (change: Partial<typeof result>) => {
+      isFetching.current = false;
+      set((known) => ({ ...known, ...change }));
+    };
+    apiRequest<T>(path, undefined, stop.signal).then(
+      (value) => stop.signal.aborted || settle({ value, error: "", at: Date.now(), key }),
       (error: Error) => {
-        if (!current) return;
-        set((known) => ({ ...known, error: error.message }));
-        forget = whenWorthRetrying(error, () => refetch());
+        if (stop.signal.aborted) return;
+        settle({ error: error.message });
+        forget = whenWorthRetrying(error, () => refresh());
       },
     );
     return () => {
-      current = false;
+      stop.abort();
       forget();
     };
-  }, [path, when, losses]);
-  return result;
-}
-
-/** Returns a number for `useApi`'s `when`, which changes every `ms` while the tab is visible, and a function that changes it now. */
-export function useRefresh(ms: number): readonly [number, () => void] {
-  const [count, refresh] = useReducer<number, void>((n) => n + 1, 0);
+  }, [key, round]);
   useEffect(() => {
-    const tick = () => document.hidden || refresh();
-    const timer = setInterval(tick, ms);
-    document.addEventListener("visibilitychange", tick);
+    if (path === "" || everyMs === ONCE) return;
+    const poll = () => document.hidden || isFetching.current || refresh();
+    const timer = setTimeout(poll, everyMs);
+    document.addEventListener("visibilitychange", poll);
     return () => {
-      clearInterval(timer);
-      document.removeEventListener("visibilitychange", tick);
+      clearTimeout(timer);
+      document.removeEventListener("visibilitychange", poll);
     };
-  }, [ms]);
-  return [count, refresh];
+  }, [result, everyMs, path === ""]);
+  return { ...result, isCurrent: result.key === key, refresh };
 }

@@ -22,55 +22,78 @@ const linesOf = (text: string) =>
     .filter(Boolean);
 const list = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
 
-/** A line-based field would split such a value into several. */
-function refuseLineBreaks(label: string, values: readonly unknown[]): void {
-  if (values.some((value) => String(value).includes("\n")))
-    throw new Error(`${label}: a value has several lines; use Edit as JSON`);
+/** The text of a value in quotes, as in a `.env` file. Other text stays as it is. */
+export function unquoted(text: string): string {
+  if (/^'[^']*'$/.test(text)) return text.slice(1, -1);
+  if (!/^"(?:[^"\\]|\\.)*"$/s.test(text)) return text;
+  try {
+    return JSON.parse(text);
+  } catch {
+    return text.slice(1, -1);
+  }
 }
 
-const lines = (name: string, label: string, hint: string, path: readonly string[]): Field => ({
-  name,
-  label,
-  hint,
-  tall: true,
-  read: (spec) => list(at(spec, ...path)).join("\n"),
-  write: (spec, text) => {
-    refuseLineBreaks(label, list(at(spec, ...path)));
-    return put(spec, path, linesOf(text).length > 0 ? linesOf(text) : undefined);
-  },
-});
+/** Quotes a value that a line cannot hold as it is. */
+const quoted = (value: string): string =>
+  value === unquoted(value.trim()) && !/\p{Cc}/u.test(value) ? value : JSON.stringify(value);
 
-/** A list with a line per item. An item whose line is unchanged retains the fields that the line cannot express. */
+/** Parses a line per item. An item whose line is unchanged retains what the line cannot express. */
+function parseLines<T>(
+  text: string,
+  before: readonly T[],
+  format: (item: T) => string,
+  parse: (line: string) => T,
+): T[] {
+  const unchanged = Map.groupBy(before, (item) => format(item).trim());
+  return linesOf(text).map((line) => unchanged.get(line)?.shift() ?? parse(line));
+}
+
 function itemLines<T>(path: readonly string[], format: (item: T) => string, parse: (line: string) => T) {
   const itemsOf = (spec: unknown) => list(at(spec, ...path)) as readonly T[];
   return {
     read: (spec: unknown) => itemsOf(spec).map(format).join("\n"),
     write: (spec: unknown, text: string) => {
-      const unmatched = [...itemsOf(spec)];
-      const items = linesOf(text).map((line) => {
-        const index = unmatched.findIndex((item) => format(item) === line);
-        return index < 0 ? parse(line) : unmatched.splice(index, 1)[0];
-      });
+      const items = parseLines(text, itemsOf(spec), format, parse);
       return put(spec, path, items.length > 0 ? items : undefined);
     },
   };
 }
 
-export const labelsText = (labels: unknown): string =>
-  Object.entries(isObject(labels) ? labels : {})
-    .map((pair) => pair.join("="))
-    .join("\n");
+const wordLines = (path: readonly string[]) => itemLines<string>(path, (word) => quoted(word) || '""', unquoted);
+
+/** A variable without a value is unset. */
+type Pair = readonly [name: string, value?: string | undefined];
+
+const pairText = ([name, value]: Pair): string =>
+  (quoted(name) || '""') + (value === undefined ? "" : `=${quoted(value)}`);
+
+function parsePair(what: string, line: string): Pair {
+  const [name = "", value] = line.split(/=(.*)/s);
+  if (name.trim() === "") throw new Error(`invalid ${what} ${line}: expected name=value`);
+  return [unquoted(name.trim()), value === undefined ? value : unquoted(value.trim())];
+}
+
+const variables = itemLines<string>(
+  [...container, "Env"],
+  (entry) => {
+    const [name = "", value] = entry.split(/=(.*)/s);
+    return pairText([name, value]);
+  },
+  (line) =>
+    parsePair("variable", line)
+      .filter((part) => part !== undefined)
+      .join("="),
+);
+
+const pairsOf = (labels: unknown): Pair[] =>
+  Object.entries(isObject(labels) ? labels : {}).map(([name, value]) => [name, String(value)]);
+
+export const labelsText = (labels: unknown): string => pairsOf(labels).map(pairText).join("\n");
 
 /** Parses `name=value` lines that replace the labels `before`. */
 export function parseLabels(text: string, before: unknown = {}): Record<string, string> {
-  refuseLineBreaks("Labels", Object.values(isObject(before) ? before : {}));
-  return Object.fromEntries(
-    linesOf(text).map((line) => {
-      const [name = "", value = ""] = line.split(/=(.*)/s);
-      if (name.trim() === "") throw new Error(`invalid label ${line}: expected name=value`);
-      return [name.trim(), value.trim()];
-    }),
-  );
+  const pairs = parseLines(text, pairsOf(before), pairText, (line) => parsePair("label", line));
+  return Object.fromEntries(pairs.map(([name, value = ""]) => [name, value]));
 }
 
 interface Mount {
@@ -92,7 +115,11 @@ function parseMount(text: string): Mount {
   return { Type, ...(Source && { Source }), Target, ...(readOnly && { ReadOnly: true }) };
 }
 
-const mounts = itemLines([...container, "Mounts"], mountText, parseMount);
+const mounts = itemLines(
+  [...container, "Mounts"],
+  (mount: Mount) => quoted(mountText(mount)),
+  (line) => parseMount(unquoted(line)),
+);
 
 /** A line has the ID and the name. A new reference gets the CLI's default file. */
 const references = (kind: "Secret" | "Config") =>
@@ -176,8 +203,20 @@ export const fields: readonly Field[] = [
         ? spec
         : put(spec, ["Mode", "Replicated", "Replicas"], Math.floor(number(text, "number of tasks"))),
   },
-  lines("env", "Environment", "NAME=value, one per line", [...container, "Env"]),
-  lines("args", "Arguments", "one per line", [...container, "Args"]),
+  {
+    name: "env",
+    label: "Environment",
+    hint: 'NAME=value or NAME="two\\nlines", one per line',
+    tall: true,
+    ...variables,
+  },
+  {
+    name: "args",
+    label: "Arguments",
+    hint: 'one per line; "" is an empty one',
+    tall: true,
+    ...wordLines([...container, "Args"]),
+  },
   {
     name: "ports",
     label: "Ports",
@@ -212,7 +251,13 @@ export const fields: readonly Field[] = [
     read: (spec) => labelsText(at(spec, "Labels")),
     write: (spec, text) => put(spec, ["Labels"], parseLabels(text, at(spec, "Labels"))),
   },
-  lines("constraints", "Constraints", "node.role==worker, one per line", ["TaskTemplate", "Placement", "Constraints"]),
+  {
+    name: "constraints",
+    label: "Constraints",
+    hint: "node.role==worker, one per line",
+    tall: true,
+    ...wordLines(["TaskTemplate", "Placement", "Constraints"]),
+  },
   {
     name: "memory",
     label: "Memory limit",

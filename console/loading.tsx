@@ -1,5 +1,6 @@
-/** Shows that the page still waits for its first data, so that an empty page is not taken for an empty list. */
+/** Shows that the page waits for its first data, or has old data, so that neither is taken for the present state. */
 import { useLayoutEffect, useState } from "preact/hooks";
+import { clock } from "./format.ts";
 
 let waiting = 0;
 let show = (_isLoading: boolean) => {};
@@ -22,5 +23,40 @@ export function Loading() {
     <div class="loading" role="progressbar" aria-label="Loading">
       Loading …
     </div>
+  ) : null;
+}
+
+interface StaleData {
+  readonly at: number;
+  readonly why: string;
+}
+
+const stale = new Set<StaleData>();
+let showStale = (_oldest: StaleData | undefined) => {};
+const oldestStale = () => [...stale].sort((a, b) => a.at - b.at)[0];
+
+/** Reports that a value from the time `at` is shown because it could not be refreshed. 0 reports nothing. */
+export function useStaleNotice(at: number, why: string): void {
+  useLayoutEffect(() => {
+    if (at === 0) return;
+    const data = { at, why };
+    stale.add(data);
+    showStale(oldestStale());
+    return () => {
+      stale.delete(data);
+      showStale(oldestStale());
+    };
+  }, [at, why]);
+}
+
+export function StaleNotice() {
+  const [oldest, setOldest] = useState(oldestStale);
+  useLayoutEffect(() => {
+    showStale = setOldest;
+  }, []);
+  return oldest ? (
+    <p class="warn" role="status">
+      Part of this page is from {clock(oldest.at)}, and could not be refreshed: {oldest.why}
+    </p>
   ) : null;
 }

@@ -6,17 +6,22 @@ import { openChannel } from "./subscriptions.ts";
 const RETRY_MS = 2_000;
 let opened = 0;
 
+export type LogCut = "" | "tail" | "buffer";
+
 /**
  * Adds the lines that `request` selects to `buffer`, until the returned function is called. `onChange` receives the
- * number of new lines and the current warnings.
+ * number of new lines, the current warnings, and whether earlier lines are missing: beyond a task's `tail`, or beyond
+ * the buffer. Lines after `until` are left out.
  */
 export function followLogs(
-  request: Readonly<Record<string, unknown>>,
+  { until, ...request }: Readonly<Record<string, unknown> & { tail: string; until: number }>,
   buffer: LogRow[],
-  onChange: (added: number, notes: readonly string[]) => void,
+  onChange: (added: number, notes: readonly string[], cut: LogCut) => void,
 ): () => void {
   let resumed = resumption(buffer);
   let notes: readonly string[] = [];
+  let cut: LogCut = "";
+  const linesByTask = new Map<string, number>();
   let timer: ReturnType<typeof setTimeout> | undefined;
   const schedule = (action: () => void) => {
     clearTimeout(timer);
@@ -28,19 +33,23 @@ export function followLogs(
       resumed = resumption(buffer);
       notes = [];
       // Removes the previous attempt's warnings if this one lasts, even without lines.
-      schedule(() => onChange(0, notes));
+      schedule(() => onChange(0, notes, cut));
       const { since } = resumed;
       return { open: "logs", ...request, ...(since && { since: String(since), tail: String(MAX_LINES) }) };
     },
     ({ end, lost, lines = [] }) => {
       const rows = lines as readonly (LogRow | { readonly warning: string })[];
-      const fresh = rows.filter((row) => "line" in row).filter(resumed.isNew);
-      add(buffer, fresh);
+      const fresh = rows.filter((row) => "line" in row).filter((row) => row.time <= until && resumed.isNew(row));
+      for (const { task } of cut ? [] : fresh) {
+        linesByTask.set(task, (linesByTask.get(task) ?? 0) + 1);
+        if (linesByTask.get(task) === Number(request.tail)) cut = "tail";
+      }
+      if (add(buffer, fresh) > 0) cut = "buffer";
       const warnings = [...rows.flatMap((row) => ("warning" in row ? [row.warning] : [])), ...(end ? [end] : [])];
       if (warnings.length > 0) notes = [...notes.filter((note) => !warnings.includes(note)), ...warnings];
       // A stream also ends normally when the engine shuts down, or when a container stops that may start again.
       if (lost || end === "") schedule(channel.reopen);
-      onChange(fresh.length, notes);
+      onChange(fresh.length, notes, cut);
     },
   );
   return () => {

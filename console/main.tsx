@@ -7,7 +7,7 @@ import { Help, Jump } from "./components/shortcuts.tsx";
 import { SignIn } from "./components/sign-in.tsx";
 import { Drawer } from "./components/terminals.tsx";
 import { clock } from "./format.ts";
-import { Loading } from "./loading.tsx";
+import { Loading, StaleNotice } from "./loading.tsx";
 import { EventsPage } from "./pages/events.tsx";
 import { FlowsPage } from "./pages/flows.tsx";
 import { ImagesPage } from "./pages/images.tsx";
@@ -24,8 +24,8 @@ import { StackPage, StacksPage } from "./pages/stacks.tsx";
 import { VolumesPage } from "./pages/volumes.tsx";
 import { pause } from "./retry.ts";
 import { navigate, type PageLocation, useLocation } from "./router.ts";
-import { beginSession, hasLink, isTeam, type SessionStart, signOut, whenInSession } from "./session.ts";
-import { connect, disconnect, useConnection, useTopic, whenComplete } from "./subscriptions.ts";
+import { beginSession, currentSession, hasLink, isTeam, type SessionStart, signOut, whenInSession } from "./session.ts";
+import { connect, onDropData, useConnection, useTopic, whenComplete } from "./subscriptions.ts";
 
 const sections = [
   { at: "", title: "Overview" },
@@ -89,17 +89,7 @@ function Frame() {
       {isLost && (
         <div class="bar" role="status">
           {link.state === "ended" &&
-            (isTeam() ? (
-              <>
-                You are signed out.{" "}
-                <a href="/" target="_blank" rel="noopener">
-                  Sign in in another tab
-                </a>{" "}
-                to continue here without losing your input.
-              </>
-            ) : (
-              "The session has ended. Restart the console and open its new link to reconnect this tab."
-            ))}
+            "The session has ended. Restart the console and open its new link to reconnect this tab."}
           {link.state === "lost" && "No connection: "}
           {link.state === "lost" && (
             <>
@@ -141,7 +131,7 @@ function Frame() {
               </span>
               <span>
                 {role} ·{" "}
-                <button type="button" class="plain inline" onClick={() => void leave()}>
+                <button type="button" class="plain inline" onClick={() => void signOut().then(() => navigate("/"))}>
                   Sign out
                 </button>
               </span>
@@ -156,6 +146,7 @@ function Frame() {
       </header>
       <main ref={main} tabIndex={-1}>
         {!isLost && <Loading />}
+        {!isLost && <StaleNotice />}
         <Page place={place} />
       </main>
       <Drawer />
@@ -191,8 +182,8 @@ const attach = () => {
 function show(start: SessionStart): void {
   if (start.is === "in") connect();
   else attach();
-  // A busy or suspended tab shares its session late.
-  if (start.is === "out") void whenInSession().then(() => show({ is: "in" }));
+  // Another tab may sign in, or share its session late.
+  if (start.is !== "in") void whenInSession().then(() => show({ is: "in" }));
   render(
     start.is === "in" ? (
       <Frame />
@@ -205,13 +196,13 @@ function show(start: SessionStart): void {
   );
 }
 
-/** Signs out without a reload, which would leave a blank page if the browser's network changed at that moment. */
-async function leave(): Promise<void> {
-  await signOut();
-  disconnect();
-  navigate("/");
-  show(await beginSession());
-}
+// Starts afresh without a reload, which would leave a blank page if the browser's network changed at that moment.
+onDropData(() => {
+  render(null, body);
+  document.title = "Skein";
+  if (currentSession()) show({ is: "in" });
+  else void beginSession().then(show);
+});
 
 // Render early to collect the page's topics, so that they are requested as soon as there is a session.
 if (hasLink()) show({ is: "in" });

@@ -10,8 +10,17 @@ export interface PageLocation {
   readonly query: URLSearchParams;
 }
 
+/** A segment with an invalid escape, such as "100%", stays as it is. */
+function decode(segment: string): string {
+  try {
+    return decodeURIComponent(segment);
+  } catch {
+    return segment;
+  }
+}
+
 const read = (): PageLocation => ({
-  path: location.pathname.split("/").filter(Boolean).map(decodeURIComponent),
+  path: location.pathname.split("/").filter(Boolean).map(decode),
   query: new URLSearchParams(location.search),
 });
 

@@ -25,8 +25,9 @@ function setSession(value: unknown, force = false): void {
   for (const listener of listeners) listener();
 }
 
-channel.addEventListener("message", ({ data }: MessageEvent<{ ask?: true; session?: string }>) => {
+channel.addEventListener("message", ({ data }: MessageEvent<{ ask?: true; session?: string; ended?: true }>) => {
   if (data.ask && session && session !== COOKIE) channel.postMessage({ session });
+  if (data.ended) endSession();
   if (data.session) setSession(data.session);
 });
 
@@ -36,9 +37,18 @@ export const currentSession = (): string => session;
 export const isTeam = (): boolean => loginMethods?.by === "team";
 
 /** Discards an invalid session, so that it is not shared with other tabs. */
-export function dropSession(): void {
+function dropSession(): void {
   session = "";
   sessionStorage.removeItem(KEY);
+}
+
+const endListeners = new Set<() => void>();
+export const onSessionEnd = (listener: () => void): void => void endListeners.add(listener);
+
+export function endSession(): void {
+  if (!session) return;
+  dropSession();
+  for (const listener of endListeners) listener();
 }
 
 /** The authentication methods that the server offers. */
@@ -161,5 +171,7 @@ export async function signIn(name: string, password: string): Promise<void> {
 
 export async function signOut(): Promise<void> {
   await postWithRetry("/sign-out", {});
-  dropSession();
+  // The server closes every tab's connection, but a tab may have lost its own.
+  channel.postMessage({ ended: true });
+  endSession();
 }

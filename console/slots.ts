@@ -12,7 +12,7 @@ export interface SlotRow {
 }
 
 export const hasFailed = ({ state }: TaskRow): boolean => ["failed", "rejected", "orphaned"].includes(state);
-const hasEnded = (task: TaskRow) => hasFailed(task) || ["complete", "shutdown"].includes(task.state);
+export const hasEnded = (task: TaskRow): boolean => hasFailed(task) || ["complete", "shutdown"].includes(task.state);
 const isDesired = ({ desired }: TaskRow) => desired === "running" || desired === "ready" || desired === "complete";
 
 /** Every task that should run and has not ended gets a row. The others are the history of their slot's first row. */

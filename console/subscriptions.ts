@@ -7,7 +7,7 @@ import type { Role } from "../src/console/roles.ts";
 import type { WatchLine, WatchRows } from "../src/diagnostics/watch/types.ts";
 import { useLoading } from "./loading.tsx";
 import { fetchWithRetry, pause } from "./retry.ts";
-import { currentSession, dropSession, onSession } from "./session.ts";
+import { currentSession, endSession, isTeam, onSession, onSessionEnd } from "./session.ts";
 
 type RowOf<L extends string> = L extends keyof WatchRows
   ? WatchRows[L]
@@ -40,6 +40,9 @@ const RETRY_MS = 200;
 const HEARTBEAT_TIMEOUT_MS = 6_000;
 const HEARTBEAT_CHECK_MS = 600;
 const SESSION_ENDED = 4401;
+const ACTIVITY_REPORT_MS = 500;
+/** Stores the ID of the session to which this tab's data belongs. */
+const OWNER_KEY = "skein-owner";
 
 const tables = new Map<string, TableState>();
 let socket: WebSocket | undefined;
@@ -66,6 +69,7 @@ export interface About {
   readonly role: Role;
   /** The address for links to published ports; "" selects the node's address. */
   readonly nodeAddress: string;
+  readonly sessionId: string;
 }
 
 const aboutListeners = new Set<(about: About | undefined) => void>();
@@ -175,7 +179,7 @@ function onMessage(line: WatchLine & { readonly lost?: string; readonly refused?
     setStatus("open");
     for (const listener of opened) listener();
   }
-  if (line.refused !== undefined) Object.assign(table, { refused: line.refused, ready: true });
+  if (line.refused !== undefined) Object.assign(table, { rows: new Map(), refused: line.refused, ready: true });
   if (line.all) {
     const known = table.rows;
     // Reuse unchanged row objects, so that they are not re-rendered.
@@ -216,6 +220,7 @@ function greet(): void {
   isGreeted = true;
   send({ session, about: true });
   setStatus("open");
+  reportActivity();
   sendTopics();
   for (const listener of opened) listener();
   for (const [channel, { open }] of channels) send({ channel, ...open() });
@@ -236,6 +241,7 @@ export function connect(): void {
   hasReceived = false;
   mine.addEventListener("open", greet);
   mine.addEventListener("message", ({ data }) => {
+    if (socket !== mine) return;
     lastMessageAt = performance.now();
     hasReceived = true;
     const message = JSON.parse(String(data));
@@ -246,6 +252,9 @@ export function connect(): void {
     if (message.about) {
       // This server sends heartbeats. Assume so now, since the connection may die before the first one.
       hasHeartbeat = true;
+      const previous = sessionStorage.getItem(OWNER_KEY);
+      if (previous !== null && previous !== message.about.sessionId) dropData();
+      sessionStorage.setItem(OWNER_KEY, message.about.sessionId);
       for (const listener of aboutListeners) listener(message.about);
       return;
     }
@@ -258,8 +267,7 @@ export function connect(): void {
     // Without a session there is no reason to reconnect.
     if (!currentSession()) return;
     if (isGreeted && code === SESSION_ENDED) {
-      dropSession();
-      setStatus("ended");
+      endSession();
       return;
     }
     setStatus("lost", "the console is not responding");
@@ -267,14 +275,42 @@ export function connect(): void {
   });
 }
 
-/** Closes the connection and clears all data, so that the next user sees none of it. */
-export function disconnect(): void {
+const dropListeners = new Set<() => void>();
+/** Calls the listener when the tab must forget all that it has loaded, so that the next user sees none of it. */
+export const onDropData = (listener: () => void): void => void dropListeners.add(listener);
+
+function dropData(): void {
+  sessionStorage.removeItem(OWNER_KEY);
+  tables.clear();
+  for (const listener of aboutListeners) listener(undefined);
+  for (const listener of dropListeners) listener();
+}
+
+onSessionEnd(() => {
   const old = socket;
   socket = undefined;
   old?.close();
-  tables.clear();
-  for (const listener of aboutListeners) listener(undefined);
+  // A single user's tab keeps its input until the restarted console's link is opened.
+  if (isTeam()) dropData();
+  else setStatus("ended");
+});
+
+/** The user has acted, or opened this page, since the server was last informed. */
+let hasActed = true;
+
+export function noteActivity(): void {
+  hasActed = true;
 }
+
+function reportActivity(): void {
+  if (!hasActed || !isGreeted || socket?.readyState !== WebSocket.OPEN) return;
+  hasActed = false;
+  send({ active: true });
+}
+
+for (const type of ["pointerdown", "keydown", "wheel", "input"])
+  addEventListener(type, noteActivity, { capture: true, passive: true });
+setInterval(reportActivity, ACTIVITY_REPORT_MS);
 
 /** Detects dead connections by heartbeat timeout, since browsers do not report a network outage or a suspend. */
 setInterval(() => {

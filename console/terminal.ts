@@ -25,6 +25,29 @@ const measure = () => {
 };
 
 terminal.onData((input) => postToParent({ input }));
+// Input alone is no sign of the user, because the terminal also replies to programs.
+for (const type of ["pointerdown", "keydown", "wheel", "input"])
+  addEventListener(type, () => postToParent({ active: true }), { capture: true, passive: true });
+
+// In screen reader mode, xterm.js ignores text that comes without a key press, as from dictation or an emoji picker.
+const IME_KEY_CODE = 229;
+let isKeyPress = false;
+for (const type of ["keydown", "keypress", "keyup"] as const) {
+  const note = ({ keyCode }: KeyboardEvent) => {
+    isKeyPress = type === "keypress" || (type === "keydown" && keyCode === IME_KEY_CODE);
+  };
+  addEventListener(type, note, true);
+}
+addEventListener(
+  "input",
+  (event) => {
+    if (event instanceof InputEvent && event.inputType === "insertText" && event.data && !isKeyPress)
+      terminal.input(event.data);
+    isKeyPress = false;
+  },
+  true,
+);
+
 addEventListener("message", ({ data, origin, source }) => {
   if (origin !== location.origin || source !== parent) return;
   if (data.reset) terminal.reset();

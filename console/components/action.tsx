@@ -18,6 +18,10 @@ interface ActionProps {
   /** The equivalent CLI command. */
   readonly command?: string;
   readonly className?: string;
+  /** The dialog stays when `run` resolves, because another takes its place. */
+  readonly continues?: boolean;
+  /** Whether closing would lose the user's work. By default it would once a field has changed. */
+  readonly hasEdits?: boolean | undefined;
   /** A secondary button, before the others. */
   readonly extra?: ComponentChildren;
   readonly children?: ComponentChildren;
@@ -33,14 +37,14 @@ export function Action({ title, verb, run, close, danger, confirm, command, chil
     setError("");
     try {
       await run();
-      close();
+      if (!more.continues) close();
     } catch (reason) {
       setError(reasonIn(reason));
     }
     setBusy(false);
   };
   return (
-    <Dialog label={title} className={more.className ?? "change"} close={close}>
+    <Dialog label={title} className={more.className ?? "change"} hasEdits={more.hasEdits} close={close}>
       <form
         onSubmit={(event) => {
           event.preventDefault();
@@ -132,4 +136,9 @@ export function CheckField({
       {label}
     </label>
   );
+}
+
+/** Shows why a removal is not possible. */
+export function RemovalBlockers({ users = [] }: { readonly users: readonly string[] | undefined }) {
+  return users.length > 0 ? <p class="warn">{users.join(" ")} It cannot be removed until that has changed.</p> : null;
 }

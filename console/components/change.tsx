@@ -22,8 +22,8 @@ export interface RequestedChange {
   readonly loses?: readonly string[];
   /** Text that the user must type to confirm a removal. */
   readonly confirm?: string;
-  /** The edits come from a form that has been closed, so only this dialog has them. */
-  readonly isFromForm?: boolean;
+  /** Returns to the form from which the edits come. */
+  readonly back?: (wasRefused: boolean) => void;
   /** The name of the node that this change drains. */
   readonly drains?: string;
   /** Called after the change was applied. */
@@ -41,7 +41,7 @@ function RollbackTarget({ id }: { readonly id: string }) {
 }
 
 export function Change({ wish, close }: { readonly wish: RequestedChange; readonly close: () => void }) {
-  const { act, command, confirm, done, drains, edits = [], id, kind, loses = [], title } = wish;
+  const { act, back, command, confirm, done, drains, edits = [], id, kind, loses = [], title } = wish;
   const [plan, setPlan] = useState<PlanView>();
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
@@ -80,7 +80,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
   };
   const isReady = isRemoval ? !confirm || typed === confirm : plan !== undefined;
   return (
-    <Dialog label={title} className="change" hasEdits={wish.isFromForm ?? false} close={close}>
+    <Dialog label={title} className="change" hasEdits={back !== undefined} close={close}>
       <h2>{title}</h2>
       <Edits edits={edits} />
       {act === "rollback" && <RollbackTarget id={id} />}
@@ -105,6 +105,11 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
         )}
         <Failure text={error} />
         <div class="buttons end">
+          {back && (
+            <button type="button" class="plain before" onClick={() => back(error !== "")}>
+              Back to the form
+            </button>
+          )}
           <button type="button" onClick={close}>
             Cancel
           </button>

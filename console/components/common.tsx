@@ -213,7 +213,7 @@ export function Dialog({
   readonly label: string;
   readonly className?: string;
   /** Whether closing would lose the user's work. By default it would once a field has changed. */
-  readonly hasEdits?: boolean;
+  readonly hasEdits?: boolean | undefined;
   readonly close: () => void;
   readonly children: ComponentChildren;
 }) {

@@ -6,6 +6,7 @@ import { apiRequest, whenWorthRetrying } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { byName, count } from "../format.ts";
 import { nodeAt, serviceAt } from "../router.ts";
+import { onDropData } from "../subscriptions.ts";
 import { Ago, Reason } from "./common.tsx";
 import { WithCode } from "./with-code.tsx";
 import { inCauseOrder, worstLevel } from "../../src/diagnostics/health/cause-order.ts";
@@ -27,6 +28,9 @@ let latest: DoctorRun | undefined;
 
 /** The IDs of the findings that the live topic has reported. It also reports when they are resolved; the doctor does not. */
 const seenLive = new Set<string>();
+onDropData(() => {
+  latest = undefined;
+});
 
 /** Returns the live findings and those that only the doctor has, causes first. */
 export function mergeFindings(live: readonly Finding[], report: DoctorReport | undefined): Finding[] {

@@ -2,6 +2,7 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { type Flow, type FlowReport, partyName } from "../../src/base/policy/flows.ts";
 import { useApi } from "../api.ts";
+import { useNodeStates } from "../node-states.ts";
 import { BOX_WIDTH, type FlowTone, type GraphBox, type GraphEdge, layOutFlows } from "../flow-layout.ts";
 import { count } from "../format.ts";
 
@@ -16,21 +17,11 @@ const verbs: Readonly<Record<FlowTone, string>> = { passed: "passed", audited: "
 
 export const flowsAt = (service: string) => `/flows?${new URLSearchParams({ service })}`;
 
-/** Each request asks every node, so the next one waits for the response, and for the tab to be visible. */
+/** Each request asks every node, so it is repeated less often while nothing is recorded. */
 export function useFlows(service: string) {
-  const [round, setRound] = useState(0);
-  const result = useApi<FlowReport>(`/api/flows?${new URLSearchParams({ service })}`, round);
-  useEffect(() => {
-    const timer = setInterval(
-      () => {
-        if (document.hidden || (!result.value && !result.error)) return;
-        clearInterval(timer);
-        setRound((before) => before + 1);
-      },
-      result.value?.periods.length === 0 ? IDLE_REFRESH_MS : REFRESH_MS,
-    );
-    return () => clearInterval(timer);
-  }, [result]);
+  const [everyMs, setEveryMs] = useState(REFRESH_MS);
+  const result = useApi<FlowReport>(`/api/flows?${new URLSearchParams({ service })}`, useNodeStates(), everyMs);
+  useEffect(() => setEveryMs(result.value?.periods.length === 0 ? IDLE_REFRESH_MS : REFRESH_MS), [result.value]);
   return result;
 }
 

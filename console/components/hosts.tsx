@@ -12,7 +12,7 @@ import { byName, count, number } from "../format.ts";
 import { EmptyState } from "./containers.tsx";
 import { type Colours, CanvasGrid } from "./canvas-grid.tsx";
 import { Filter } from "./common.tsx";
-import { stateOf, toneOf } from "./tiles.tsx";
+import { rolesOf, stateOf, toneOf } from "./tiles.tsx";
 
 type OfNode = Extract<PlacementRow, { running: unknown }>;
 type OfService = Extract<PlacementRow, { service: unknown }>;
@@ -51,7 +51,7 @@ export function HostsLayer() {
   const places = all.filter(({ name, node, tasks: { running, waiting } }) => {
     if (terms.length === 0) return true;
     const service = [...new Set([...running, ...waiting])].map(nameOf).join(" ");
-    return matches({ node: name, state: node ? stateOf(node) : "", role: node?.role ?? "", service }, terms);
+    return matches({ node: name, state: node ? stateOf(node) : "", role: node ? rolesOf(node) : "", service }, terms);
   });
   const say = ({ name, node, tasks: { running, waiting } }: Place) =>
     [

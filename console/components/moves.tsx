@@ -1,12 +1,12 @@
 /** The progress of a drain or a rebalance, and the dialog that previews a rebalance. */
 import { useEffect, useState } from "preact/hooks";
-import { apiRequest, useApi, useRefresh } from "../api.ts";
+import { apiRequest, useApi } from "../api.ts";
 import { count } from "../format.ts";
 import { Action } from "./action.tsx";
 import { Failure, Reason, Table } from "./common.tsx";
 
 const MOVING_MS = 1_000;
-const IDLE_MS = 15_000;
+const IDLE_MS = 10_000;
 
 interface Move {
   readonly task: string;
@@ -33,19 +33,19 @@ interface Progress {
   readonly deadline?: string;
 }
 
-/** Like `useRefresh`, but quick while something moves. */
-export function useMoveRefresh() {
-  const [isMoving, setMoving] = useState(false);
-  const [tick, refresh] = useRefresh(isMoving ? MOVING_MS : IDLE_MS);
-  return { tick, refresh, setMoving };
+/** Like `useApi`, but quick while something moves. */
+export function useMoving<T>(path: string, when: unknown, isMoving: (value: T) => boolean) {
+  const [everyMs, setEveryMs] = useState(IDLE_MS);
+  const result = useApi<T>(path, when, everyMs);
+  const moves = result.value !== undefined && isMoving(result.value);
+  useEffect(() => setEveryMs(moves ? MOVING_MS : IDLE_MS), [moves]);
+  return result;
 }
 
-/** Polls quickly while tasks move. `when` restarts it. */
+/** `when` changes with each run, so that the result of the previous one is not shown for it. */
 function useProgress(path: string, when: unknown): Progress | undefined {
-  const { tick, setMoving } = useMoveRefresh();
-  const { value } = useApi<Progress>(path, `${tick}/${when}`);
-  useEffect(() => setMoving(value?.finished === false), [value]);
-  return value;
+  const { value, isCurrent } = useMoving<Progress>(path, when, ({ finished }) => !finished);
+  return isCurrent ? value : undefined;
 }
 
 export function DrainProgress({ node }: { readonly node: string }) {

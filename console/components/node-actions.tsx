@@ -2,34 +2,39 @@
 import { useState } from "preact/hooks";
 import type { NodeRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest } from "../api.ts";
-import { editsBetween } from "../edits.ts";
+import { at, editsBetween, type FieldChange } from "../edits.ts";
 import { labelsText, parseLabels } from "../form.ts";
 import { reasonIn } from "../format.ts";
 import { Action, TextField } from "./action.tsx";
-import type { RequestedChange } from "./change.tsx";
+import { Change } from "./change.tsx";
 import { Command, Dialog, Failure } from "./common.tsx";
 
-/** `next` shows the plan, since a label may move the tasks that are constrained by it. */
-export function NodeLabels({
-  node,
-  close,
-  next,
-}: {
-  readonly node: NodeRow;
-  readonly close: () => void;
-  readonly next: (request: RequestedChange) => void;
-}) {
+/** The form and its plan, since a label may move the tasks that are constrained by it. */
+export function NodeLabels({ node, close }: { readonly node: NodeRow; readonly close: () => void }) {
   // Labels that another user adds while the dialog is open are not part of the edit.
   const [before] = useState(node.labels);
   const [text, setText] = useState(labelsText(before));
   const title = `Labels of ${node.name}`;
+  const [edits, setEdits] = useState<readonly FieldChange[]>();
   const run = async () => {
-    const edits = editsBetween(before, parseLabels(text, before), ["Labels"]);
-    if (edits.length === 0) throw new Error("No changes to apply.");
-    next({ kind: "nodes", id: node.id, act: "edit", title, edits, command: "", isFromForm: true });
+    const changes = editsBetween(before, parseLabels(text, before), ["Labels"]);
+    if (changes.length === 0) throw new Error("No changes to apply.");
+    // The preview shows the present values as the ones that it replaces.
+    setEdits(changes.map((change) => ({ ...change, from: at({ Labels: node.labels }, ...change.path) })));
   };
+  if (edits) {
+    const back = () => setEdits(undefined);
+    return <Change wish={{ kind: "nodes", id: node.id, act: "edit", title, edits, command: "", back }} close={close} />;
+  }
   return (
-    <Action title={title} verb="Preview changes" run={run} close={close}>
+    <Action
+      title={title}
+      verb="Preview changes"
+      run={run}
+      close={close}
+      continues
+      hasEdits={text !== labelsText(before)}
+    >
       <TextField label="Labels" hint="zone=a, one per line" rows={5} value={text} set={setText} />
       <p class="soft">
         Services select nodes by a constraint such as <code>node.labels.zone==a</code>.

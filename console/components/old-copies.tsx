@@ -9,15 +9,17 @@ import { bytes, list } from "../format.ts";
 import { nodeAt } from "../router.ts";
 import { Action, Opener } from "./action.tsx";
 import { Ago, Failure, Table } from "./common.tsx";
-import { useMoveRefresh } from "./moves.tsx";
+import { useMoving } from "./moves.tsx";
 import { UnlistedCopies } from "./stateful-slots.tsx";
+import { STORAGE_REFRESH_MS } from "./storage.tsx";
 import { shellWord } from "../../src/base/quoting.ts";
 
 interface OldCopiesProps {
   readonly uses: ReadonlyMap<string, readonly VolumeUse[]>;
   /** Whether the page's filter selects it. */
   readonly isShown: (volume: string, node: { id: string; name: string }, user: string) => boolean;
-  readonly tick: number;
+  /** Changes when the lists must be fetched again. */
+  readonly tick: string;
   readonly refresh: () => void;
 }
 
@@ -25,7 +27,7 @@ const shortId = ({ id }: ListedOldCopy) => id.slice(0, 12);
 
 export function OldCopies({ uses, isShown, tick, refresh }: OldCopiesProps) {
   const [mayDelete, mayRestore] = [usePermission("admin"), useSwarmAdmin()];
-  const { value, error } = useApi<ListedOldCopies>("/api/old-copies", tick);
+  const { value, error } = useApi<ListedOldCopies>("/api/old-copies", tick, STORAGE_REFRESH_MS);
   const [restore, setRestore] = useState<VolumeMoveView>();
   const { copies = [], unreachable = [] } = value ?? {};
   const rows = copies.toReversed().flatMap((copy) => {
@@ -183,11 +185,13 @@ function Restore({
 }
 
 function RestoreProgress({ begun, changed }: { readonly begun: VolumeMoveView; readonly changed: () => void }) {
-  const { tick, setMoving } = useMoveRefresh();
   const [isOver, setOver] = useState(false);
-  const { value: move = begun, error } = useApi<VolumeMoveView>(isOver ? "" : `/api/volume-moves/${begun.id}`, tick);
+  const { value: move = begun, error } = useMoving<VolumeMoveView>(
+    isOver ? "" : `/api/volume-moves/${begun.id}`,
+    0,
+    () => true,
+  );
   useEffect(() => {
-    setMoving(!move.finished);
     setOver(move.finished);
     changed();
   }, [move.state]);

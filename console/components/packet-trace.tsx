@@ -1,22 +1,12 @@
-/** Runs `skein trace` between two tasks in both directions, and shows the engine's verdicts. */
+/** Runs `skein trace` between two tasks, and shows the engine's verdict on the probe and its reply. */
 import { useLayoutEffect, useState } from "preact/hooks";
 import type { Trace } from "../../src/diagnostics/trace/types.ts";
 import type { ServiceRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest } from "../api.ts";
-import { useTopic } from "../subscriptions.ts";
+import { useTasks } from "../node-states.ts";
 import { reasonIn } from "../format.ts";
 import { Failure } from "./common.tsx";
 import { WithCode } from "./with-code.tsx";
-
-interface Direction {
-  readonly trace?: Trace;
-  readonly error?: string;
-}
-
-interface Both {
-  readonly there: Direction;
-  readonly back: Direction;
-}
 
 const outcomes = { ok: "No faults found.", broken: "The path is broken.", unknown: "The path could not be verified." };
 
@@ -26,7 +16,7 @@ export function PacketTrace({ services, first }: { readonly services: readonly S
   const [from, setFrom] = useState<TaskRow>();
   const [to, setTo] = useState<TaskRow>();
   const [port, setPort] = useState("");
-  const [found, setFound] = useState<Both & { readonly from: TaskRow; readonly to: TaskRow }>();
+  const [found, setFound] = useState<{ readonly trace: Trace; readonly from: TaskRow; readonly to: TaskRow }>();
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
   if (services.length === 0) return null;
@@ -36,7 +26,7 @@ export function PacketTrace({ services, first }: { readonly services: readonly S
     setError("");
     try {
       const query = new URLSearchParams({ from: from.id, to: to.id, port: port.trim() });
-      setFound({ ...(await apiRequest<Both>(`/api/way?${query}`)), from, to });
+      setFound({ trace: await apiRequest<Trace>(`/api/trace?${query}`), from, to });
     } catch (reason) {
       setFound(undefined);
       setError(reasonIn(reason));
@@ -66,18 +56,12 @@ export function PacketTrace({ services, first }: { readonly services: readonly S
           />
         </span>
         <button type="submit" class="main" disabled={!from || !to || busy}>
-          Trace both directions
+          Trace
         </button>
       </form>
       <Failure text={error} />
       {found && (
-        <div class="columns" role="status">
-          <Steps title={`Forward: from ${nameOf(found.from)}`} direction={found.there} />
-          {/* Without a common network, the return would only advise exposing the target to the source's network. */}
-          {found.there.trace?.verdict.cause !== "other-network" && (
-            <Steps title={`Return: from ${nameOf(found.to)}`} direction={found.back} />
-          )}
-        </div>
+        <Steps title={`From ${nameOf(found.from)} to ${nameOf(found.to)}, and the reply`} trace={found.trace} />
       )}
     </section>
   );
@@ -98,8 +82,9 @@ function Choice({
   const [picked, setPicked] = useState("");
   const [id, setId] = useState("");
   const service = services.find(({ name }) => name === (picked || first));
-  const { rows } = useTopic(service ? `tasks:${service.id}` : "");
-  const tasks = [...rows.values()].filter(({ state }) => state === "running").sort((a, b) => a.slot - b.slot);
+  const tasks = useTasks(service ? `tasks:${service.id}` : "")
+    .filter(({ state }) => state === "running")
+    .sort((a, b) => a.slot - b.slot);
   const chosen = tasks.length === 1 ? tasks[0] : tasks.find((task) => task.id === id);
   useLayoutEffect(() => choose(chosen), [chosen]);
   return (
@@ -136,17 +121,14 @@ function Choice({
   );
 }
 
-function Steps({ title, direction: { error, trace } }: { readonly title: string; readonly direction: Direction }) {
-  const steps = trace ? [...trace.steps, ...(trace.ways[0]?.steps ?? [])] : [];
+function Steps({ title, trace }: { readonly title: string; readonly trace: Trace }) {
+  const steps = [...trace.steps, ...(trace.ways[0]?.steps ?? [])];
   return (
-    <section>
+    <section role="status">
       <h3>{title}</h3>
-      {error && <p class="bad">{error}</p>}
-      {trace && (
-        <p class={trace.verdict.status === "broken" ? "bad" : "soft"}>
-          <b>{outcomes[trace.verdict.status]}</b> <WithCode text={trace.verdict.sentence} />
-        </p>
-      )}
+      <p class={trace.verdict.status === "broken" ? "bad" : "soft"}>
+        <b>{outcomes[trace.verdict.status]}</b> <WithCode text={trace.verdict.sentence} />
+      </p>
       <ol class="hops">
         {steps.map((step, index) => (
           <li key={index} class={step.ok ? "" : "is-bad"}>
@@ -155,7 +137,7 @@ function Steps({ title, direction: { error, trace } }: { readonly title: string;
           </li>
         ))}
       </ol>
-      {trace?.notes.map((note) => (
+      {trace.notes.map((note) => (
         <p key={note} class="soft">
           Note: <WithCode text={note} />
         </p>

@@ -1,8 +1,8 @@
 /** The button and dialog that remove a stack. The dialog lists what is removed, and asks for the stack's name. */
 import type { StackContents } from "../../src/console/types.ts";
-import { apiRequest, useApi } from "../api.ts";
+import { apiRequest, ONCE, useApi } from "../api.ts";
 import { navigate } from "../router.ts";
-import { Action, Opener } from "./action.tsx";
+import { Action, Opener, RemovalBlockers } from "./action.tsx";
 import { Failure } from "./common.tsx";
 import { shellWord } from "../../src/base/quoting.ts";
 
@@ -12,7 +12,8 @@ export function RemoveStack({ name }: { readonly name: string }) {
 
 function Confirmation({ name, close }: { readonly name: string; readonly close: () => void }) {
   const path = `/api/stacks/${encodeURIComponent(name)}`;
-  const { value, error } = useApi<StackContents>(`${path}/contents`);
+  const { value, error } = useApi<StackContents>(`${path}/contents`, 0, ONCE);
+  const users = useApi<readonly string[]>(`${path}/users`, 0, ONCE);
   const run = async () => {
     await apiRequest(`${path}/remove`, {});
     navigate("/stacks");
@@ -25,10 +26,11 @@ function Confirmation({ name, close }: { readonly name: string; readonly close: 
       close={close}
       confirm={name}
       danger={true}
-      disabled={!value}
+      disabled={!value || users.value?.length !== 0}
       command={`docker stack rm ${shellWord(name)}`}
     >
-      <Failure text={error} />
+      <Failure text={error || users.error} />
+      <RemovalBlockers users={users.value} />
       <dl class="facts">
         {Object.entries(value ?? {})
           .filter(([, names]) => names.length > 0)

@@ -2,10 +2,11 @@
 import { useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest } from "../api.ts";
-import { editsBetween } from "../edits.ts";
+import { reasonIn } from "../format.ts";
 import { navigate } from "../router.ts";
 import { usePermission } from "../capabilities.ts";
 import { Change, Scale, type RequestedChange } from "./change.tsx";
+import { Failure } from "./common.tsx";
 import { EditService } from "./service-form.tsx";
 import { JobButton } from "./job.tsx";
 
@@ -14,6 +15,14 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
   const [request, setRequest] = useState<RequestedChange>();
   const [spec, setSpec] = useState<unknown>();
   const { id, name, ports, wanted } = service;
+  const [error, setError] = useState("");
+  const edit = () => {
+    setError("");
+    apiRequest<{ Spec?: unknown }>(`/api/services/${id}`).then(
+      ({ Spec }) => setSpec(Spec),
+      (reason) => setError(`Failed to load the service: ${reasonIn(reason)}`),
+    );
+  };
   const base = { kind: "services", id } as const;
   const published = ports.filter((port) => port.published > 0).map((port) => port.published);
   return (
@@ -25,10 +34,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
         </a>
       )}
       {isAdmin && (
-        <button
-          type="button"
-          onClick={() => void apiRequest<{ Spec?: unknown }>(`/api/services/${id}`).then(({ Spec }) => setSpec(Spec))}
-        >
+        <button type="button" onClick={edit}>
           Edit …
         </button>
       )}
@@ -89,24 +95,8 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
           Remove …
         </button>
       )}
-      {spec !== undefined && (
-        <EditService
-          name={name}
-          spec={spec}
-          close={() => setSpec(undefined)}
-          next={(after) => {
-            setSpec(undefined);
-            setRequest({
-              ...base,
-              act: "edit",
-              title: `Change ${name}`,
-              command: "",
-              edits: editsBetween(spec, after),
-              isFromForm: true,
-            });
-          }}
-        />
-      )}
+      {spec !== undefined && <EditService id={id} name={name} spec={spec} close={() => setSpec(undefined)} />}
+      <Failure text={error} />
       {request && <Change key={request.title} wish={request} close={() => setRequest(undefined)} />}
     </span>
   );

@@ -6,24 +6,32 @@ import type { StatefulSlotList, StatefulSlotView } from "../../src/swarm/volumes
 import { apiRequest, useApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { withOldCopies } from "../copies.ts";
+import { useNodeStates } from "../node-states.ts";
 import { choose, useLocation } from "../router.ts";
 import { Action, Opener } from "./action.tsx";
 import { Failure } from "./common.tsx";
 import { SlotTable, UnlistedCopies } from "./stateful-slots.tsx";
 import { MoveDialog, MoveProgress, useVolumeMoves } from "./volume-moves.tsx";
 
+const OLD_COPIES_REFRESH_MS = 30_000;
+
 export function ServiceData({ service }: { readonly service: ServiceRow }) {
   const isAdmin = usePermission("admin");
-  const { moves, states, tick, refresh } = useVolumeMoves(
+  const { moves, states, refresh } = useVolumeMoves(
     (move) => move.service === service.name,
     `${service.running}/${service.version}`,
   );
+  const nodeStates = useNodeStates();
   const path = `/api/slots?service=${service.id}`;
-  const stored = useApi<StatefulSlotList>(path, `${tick}/${states}/${service.running}/${service.version}`);
+  const stored = useApi<StatefulSlotList>(path, `${states}/${service.running}/${service.version}/${nodeStates}`);
   const local = stored.value?.slots.flatMap(({ volumes }) => volumes.filter(({ kind }) => kind === "local")) ?? [];
-  // This asks every node, so it is repeated only when the data has changed its place, and the table does not wait for it.
+  // This asks every node, so it is repeated rarely, and the table does not wait for it.
   const places = JSON.stringify(local.map(({ node, generation, otherCopies }) => [node, generation, otherCopies]));
-  const complete = useApi<StatefulSlotList>(local.length > 0 ? `${path}&oldCopies` : "", `${states}/${places}`);
+  const complete = useApi<StatefulSlotList>(
+    local.length > 0 ? `${path}&oldCopies` : "",
+    `${states}/${places}/${nodeStates}`,
+    OLD_COPIES_REFRESH_MS,
+  );
   const slots = withOldCopies(stored.value?.slots ?? [], complete.value?.slots ?? []);
   const [warnings, setWarnings] = useState<readonly string[]>([]);
   const { query } = useLocation();

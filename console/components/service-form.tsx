@@ -3,12 +3,13 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { ListedSecret } from "../../src/console/types.ts";
 import { apiRequest, useApi } from "../api.ts";
-import { at, editsBetween } from "../edits.ts";
+import { at, editsBetween, type FieldChange } from "../edits.ts";
 import { type Field, fields, specFrom } from "../form.ts";
 import { byName, reasonIn } from "../format.ts";
 import { navigate, serviceAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Action, CheckField, TextField } from "./action.tsx";
+import { Change } from "./change.tsx";
 import { Failure } from "./common.tsx";
 
 export function CreateService({ close }: { readonly close: () => void }) {
@@ -19,47 +20,90 @@ export function CreateService({ close }: { readonly close: () => void }) {
     await apiRequest("/api/services/create", { spec });
     navigate(serviceAt(String(at(spec, "Name"))));
   };
+  const [draft, setDraft] = useState<Draft>({ typed: {} });
   const spec = { Name: name.trim(), Mode, TaskTemplate: { ContainerSpec: {} } };
   return (
-    <SpecForm title="Create a service" verb="Create" spec={spec} submit={create} close={close}>
+    <SpecForm
+      title="Create a service"
+      verb="Create"
+      spec={spec}
+      draft={draft}
+      setDraft={setDraft}
+      submit={create}
+      close={close}
+    >
       <TextField label="Name" value={name} set={setName} required />
       <CheckField label="Global: one task on every node" value={isGlobal} set={setGlobal} />
     </SpecForm>
   );
 }
 
-/** `next` receives the edited spec, from which only the changed fields are sent. */
-export function EditService({
-  name,
-  spec,
-  close,
-  next,
-}: {
+/** What the user has entered: the text of the changed fields, or the whole spec. */
+interface Draft {
+  readonly typed: Readonly<Record<string, string>>;
+  readonly json?: string;
+}
+
+interface EditProps {
+  readonly id: string;
   readonly name: string;
   readonly spec: unknown;
   readonly close: () => void;
-  readonly next: (after: unknown) => void;
-}) {
+}
+
+/** The form and its preview. Only the changed fields are sent. */
+export function EditService({ id, name, spec, close }: EditProps) {
+  const [draft, setDraft] = useState<Draft>({ typed: {} });
+  const [edits, setEdits] = useState<readonly FieldChange[]>();
+  // A refusal may be a conflict. The next preview then shows the other user's values as the ones that it replaces.
+  const [wasRefused, setRefused] = useState(false);
   const submit = async (after: unknown) => {
-    if (editsBetween(spec, after).length === 0) throw new Error("No changes to apply.");
-    next(after);
+    const changes = editsBetween(spec, after);
+    if (changes.length === 0) throw new Error("No changes to apply.");
+    const current = wasRefused ? at(await apiRequest(`/api/services/${id}`), "Spec") : spec;
+    setEdits(changes.map((change) => ({ ...change, from: at(current, ...change.path) })));
   };
-  return <SpecForm title={`Edit ${name}`} verb="Preview changes" spec={spec} submit={submit} close={close} />;
+  const back = (isRefused: boolean) => {
+    setRefused(wasRefused || isRefused);
+    setEdits(undefined);
+  };
+  return edits ? (
+    <Change
+      wish={{ kind: "services", id, act: "edit", title: `Change ${name}`, command: "", edits, back }}
+      close={close}
+    />
+  ) : (
+    <SpecForm
+      title={`Edit ${name}`}
+      verb="Preview changes"
+      spec={spec}
+      draft={draft}
+      setDraft={setDraft}
+      submit={submit}
+      close={close}
+      continues
+    />
+  );
 }
 
 interface SpecFormProps {
   readonly title: string;
   readonly verb: string;
   readonly spec: unknown;
+  readonly draft: Draft;
+  readonly setDraft: (change: (draft: Draft) => Draft) => void;
   readonly submit: (spec: unknown) => Promise<void>;
+  readonly continues?: boolean;
   readonly close: () => void;
   /** Further fields, before the others. */
   readonly children?: ComponentChildren;
 }
 
-function SpecForm({ title, verb, spec, submit, close, children }: SpecFormProps) {
-  const [typed, setTyped] = useState<Readonly<Record<string, string>>>({});
-  const [json, setJson] = useState<string>();
+function SpecForm({ title, verb, spec, draft, setDraft, submit, continues = false, close, children }: SpecFormProps) {
+  const { typed, json } = draft;
+  const setJson = (text: string) => setDraft((known) => ({ ...known, json: text }));
+  // The form has input already if the user has come back from its preview.
+  const [hadInput] = useState(json !== undefined || Object.keys(typed).length > 0);
   const [error, setError] = useState("");
   const run = async () => {
     setError("");
@@ -79,7 +123,16 @@ function SpecForm({ title, verb, spec, submit, close, children }: SpecFormProps)
     </button>
   );
   return (
-    <Action title={title} verb={verb} run={run} close={close} extra={extra} className="edit">
+    <Action
+      title={title}
+      verb={verb}
+      run={run}
+      close={close}
+      extra={extra}
+      continues={continues}
+      hasEdits={hadInput || undefined}
+      className="edit"
+    >
       {json === undefined ? (
         <div class="fields">
           {children}
@@ -88,7 +141,7 @@ function SpecForm({ title, verb, spec, submit, close, children }: SpecFormProps)
             .map((field) => {
               const { name, label, hint, tall } = field;
               const value = typed[name] ?? field.read(spec);
-              const set = (next: string) => setTyped((known) => ({ ...known, [name]: next }));
+              const set = (next: string) => setDraft((known) => ({ typed: { ...known.typed, [name]: next } }));
               if (field.choices) return <Choices key={name} field={field} value={value} set={set} />;
               return (
                 <TextField

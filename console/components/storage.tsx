@@ -1,14 +1,16 @@
 /** What the Volumes and Images pages share: both list what each node stores. */
 import type { ComponentChildren } from "preact";
+import { useReducer } from "preact/hooks";
 import type { AcrossNodes, NodeResult, ResourceUsers } from "../../src/console/types.ts";
-import { apiRequest, useApi, useRefresh } from "../api.ts";
+import { apiRequest, useApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { count, list, number } from "../format.ts";
+import { useNodeStates } from "../node-states.ts";
 import { nodeAt, useLocation } from "../router.ts";
 import { Action, Opener } from "./action.tsx";
 import { Command, Dialog, Failure, Filter, ServiceLinks } from "./common.tsx";
 
-const REFRESH_MS = 30_000;
+export const STORAGE_REFRESH_MS = 30_000;
 const MAX_NAMED_NODES = 6;
 
 type Holder = Omit<NodeResult<unknown>, "value">;
@@ -16,9 +18,10 @@ type Holder = Omit<NodeResult<unknown>, "value">;
 /** Lists the objects of all nodes, or of the one in the URL. */
 export function useStored<T>(kind: "volumes" | "images") {
   const { query } = useLocation();
-  const [tick, refresh] = useRefresh(REFRESH_MS);
+  const [changes, refresh] = useReducer<number, void>((n) => n + 1, 0);
+  const tick = `${changes}/${useNodeStates()}`;
   const nodes = new URLSearchParams(query.getAll("node").map((node) => ["node", node]));
-  const { value, error } = useApi<AcrossNodes<readonly T[]>>(`/api/${kind}?${nodes}`, tick);
+  const { value, error } = useApi<AcrossNodes<readonly T[]>>(`/api/${kind}?${nodes}`, tick, STORAGE_REFRESH_MS);
   const items = (value?.nodes ?? []).flatMap((node) => (node.value ?? []).map((item) => ({ ...item, node })));
   return { kind, value, error, items, tick, refresh, nodes, filter: query.get("q") ?? "" };
 }
@@ -122,11 +125,13 @@ interface RemovalProps {
   readonly references: readonly string[];
   readonly nodes: readonly Holder[];
   readonly warning?: string;
+  /** What the removal does, if it deletes no data. */
+  readonly effect?: string | undefined;
   readonly done: () => void;
 }
 
 /** Nodes accept no removals from managers, so for other nodes the dialog gives the command. */
-export function Removal({ type, name, references, nodes, warning, done }: RemovalProps) {
+export function Removal({ type, name, references, nodes, warning, effect, done }: RemovalProps) {
   if (!usePermission("admin")) return null;
   const local = nodes.find((node) => node.local);
   const others = list(nodes.filter((node) => !node.local).map((node) => node.name));
@@ -154,9 +159,10 @@ export function Removal({ type, name, references, nodes, warning, done }: Remova
         {...(type === "volume" && { confirm: name.length === 64 ? name.slice(0, 12) : name })}
       >
         <p>
-          {type === "volume"
-            ? "Its data is deleted and cannot be recovered."
-            : "It must be pulled or built again to be used."}
+          {effect ??
+            (type === "volume"
+              ? "Its data is deleted and cannot be recovered."
+              : "It must be pulled or built again to be used.")}
         </p>
         {caution}
         {elsewhere}

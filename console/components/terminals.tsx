@@ -3,7 +3,7 @@
  * `console/terminal.ts`.
  */
 import { useEffect, useLayoutEffect, useReducer, useRef, useState } from "preact/hooks";
-import { openChannel } from "../subscriptions.ts";
+import { noteActivity, onDropData, openChannel } from "../subscriptions.ts";
 
 export interface OpenTerminal {
   readonly title: string;
@@ -14,6 +14,8 @@ export interface OpenTerminal {
 
 interface SavedTerminal extends OpenTerminal {
   readonly id: string;
+  /** It has had a shell, so a reload must not start another. */
+  readonly hasStarted?: true;
 }
 
 /** The open terminals are saved in sessionStorage. Their shells belong to the server and survive a reload. */
@@ -30,6 +32,8 @@ function setTerminals(next: readonly SavedTerminal[], show: string): void {
   sessionStorage.setItem(KEY, JSON.stringify(open));
   redraw();
 }
+
+onDropData(() => setTerminals([], ""));
 
 export function openTerminal(terminal: OpenTerminal): void {
   const id = crypto.randomUUID();
@@ -108,6 +112,9 @@ function Screen({ terminal, hidden }: { readonly terminal: SavedTerminal; readon
     let size = { width: 80, height: 24 };
     let channel: ReturnType<typeof openChannel> | undefined;
     let early = "";
+    /** The next output is the server's replay, which replaces the screen. */
+    let isReplay = false;
+    let resume = terminal.hasStarted ?? false;
     type.current = (input) => {
       if (channel) channel.say({ input });
       else early += input;
@@ -119,19 +126,27 @@ function Screen({ terminal, hidden }: { readonly terminal: SavedTerminal; readon
       channel = openChannel(
         id,
         () => {
-          // The server replays the recent output, so clear the screen first.
-          postToFrame({ reset: true });
-          return { open: "terminal", container, node, title, ...size };
+          isReplay = true;
+          return { open: "terminal", container, node, title, resume, ...size };
         },
         (message) => {
-          if (message.output !== undefined) postToFrame({ output: message.output });
           if (message.end !== undefined) setEnd(message.end || "The shell has exited.");
+          if (message.output === undefined) return;
+          postToFrame({ reset: isReplay, output: message.output });
+          isReplay = false;
+          if (!resume)
+            setTerminals(
+              open.map((saved) => (saved.id === id ? { ...saved, hasStarted: true } : saved)),
+              shown,
+            );
+          resume = true;
         },
       );
       if (early !== "") channel.say({ input: early });
     };
     const onMessage = ({ data, origin, source }: MessageEvent) => {
       if (origin !== location.origin || source !== frame.current?.contentWindow) return;
+      if (data.active) noteActivity();
       if (typeof data.input === "string") type.current(data.input);
       if (typeof data.width !== "number") return;
       size = { width: data.width, height: data.height };

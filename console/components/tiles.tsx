@@ -31,10 +31,13 @@ export const stateOf = ({ availability, blockedPaths, reachable, state }: NodeRo
     : reachable === false
       ? "manager unreachable"
       : blockedPaths?.length
-        ? "cut off from a peer"
+        ? "overlay traffic blocked"
         : availability === "active"
           ? "ready"
           : availability;
+
+/** Returns a node's roles for a filter. */
+export const rolesOf = ({ role }: NodeRow) => (role === "leader" ? "leader manager" : role);
 
 /** Returns the colour of a node's tile. */
 export const toneOf = (node: NodeRow) => (isHealthy(node) ? "well" : node.state === "ready" ? "warn" : "bad");

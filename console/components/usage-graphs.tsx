@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import type { AcrossNodes } from "../../src/console/types.ts";
 import type { HostUsageHistory } from "../../src/diagnostics/watch/types.ts";
-import { useApi, useRefresh } from "../api.ts";
+import { useApi } from "../api.ts";
 import { ago, bytes, count } from "../format.ts";
 
 const REFRESH_MS = 15_000;
@@ -15,7 +15,7 @@ const HEIGHT = 40;
 /** Queries these nodes; without any, it queries the connected engine. The graphs of all nodes share one time axis. */
 export function useUsageHistory(nodes: readonly string[]) {
   const query = new URLSearchParams(nodes.map((node) => ["node", node]));
-  const { value, error } = useApi<AcrossNodes<HostUsageHistory>>(`/api/usage?${query}`, useRefresh(REFRESH_MS)[0]);
+  const { value, error } = useApi<AcrossNodes<HostUsageHistory>>(`/api/usage?${query}`, 0, REFRESH_MS);
   const results = value?.nodes ?? [];
   const spanMs = Math.max(MIN_SPAN_MS, ...results.map((node) => node.value?.samples[0]?.ageMs ?? 0));
   return { results, spanMs, error };

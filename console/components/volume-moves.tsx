@@ -1,12 +1,12 @@
 /** The dialog that previews the move of a slot's volumes, and the progress of such moves. */
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import type { DrainVolumes, VolumeMovePlan, VolumeMoveView } from "../../src/swarm/volumes/move-views.ts";
-import { apiRequest, useApi } from "../api.ts";
+import { apiRequest, ONCE, useApi } from "../api.ts";
 import { byName, bytes, count, duration, list, reasonIn } from "../format.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Action, CheckField, TextField } from "./action.tsx";
 import { Command, Failure, Reason } from "./common.tsx";
-import { useMoveRefresh } from "./moves.tsx";
+import { useMoving } from "./moves.tsx";
 import { shellWord } from "../../src/base/quoting.ts";
 
 const seconds = (ms: number) => duration(Math.ceil(ms / 100) * 100);
@@ -40,12 +40,11 @@ function detailOf(move: VolumeMoveView): string {
 
 /** Polls the moves, quickly while a selected one is under way. `states` changes with their progress. */
 export function useVolumeMoves(select: (move: VolumeMoveView) => boolean, when: unknown) {
-  const { tick, refresh, setMoving } = useMoveRefresh();
-  const moves =
-    useApi<{ moves: VolumeMoveView[] }>("/api/volume-moves", `${tick}/${when}`).value?.moves.filter(select) ?? [];
-  const states = moves.map(({ id, state }) => `${id} ${state}`).join();
-  useEffect(() => setMoving(moves.some(({ finished }) => !finished)), [states]);
-  return { moves, states, tick, refresh };
+  const { value, refresh } = useMoving<{ moves: VolumeMoveView[] }>("/api/volume-moves", when, ({ moves }) =>
+    moves.some((move) => select(move) && !move.finished),
+  );
+  const moves = value?.moves.filter(select) ?? [];
+  return { moves, states: moves.map(({ id, state }) => `${id} ${state}`).join(), refresh };
 }
 
 export function MoveProgress({
@@ -103,6 +102,8 @@ export function MoveDialog({ subject: { service, serviceId, slot }, nodeId, clos
   const path = `/api/services/${serviceId}/move`;
   const { value, error } = useApi<VolumeMovePlan>(
     `${path}/plan?${new URLSearchParams({ slot: `${slot}`, node: chosen, discardNested: `${discardNested}` })}`,
+    0,
+    ONCE,
   );
   // The plan for the previous choice stays until the new one has arrived.
   const plan = chosen === "" || value?.toId === chosen ? value : undefined;

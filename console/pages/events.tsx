@@ -1,15 +1,18 @@
 /** The Events page: the stored events, newest first. */
 import { useEffect, useState } from "preact/hooks";
 import type { StoredEvent } from "../../src/engine/event-types.ts";
-import { apiRequest } from "../api.ts";
+import { useApi } from "../api.ts";
 import { Reason } from "../components/common.tsx";
-import { changeOf, folded, nameOf, withNames } from "../event-format.ts";
-import { useTopic } from "../subscriptions.ts";
+import { changeOf } from "../../src/console/event-text.ts";
+import { folded, nameOf, withNames } from "../event-format.ts";
 import { choose, nodeAt, serviceAt, stackAt, useLocation } from "../router.ts";
 import { count } from "../format.ts";
 
 const PAGE = 200;
-const WAIT_MS = 250;
+const TYPING_MS = 250;
+const REFRESH_MS = 2_000;
+/** A search, or a long list, may read the whole history. */
+const SLOW_REFRESH_MS = 10_000;
 
 export const addressOf = ({ action, attributes, id, type }: StoredEvent): string | undefined => {
   if (action === "remove") return undefined;
@@ -26,22 +29,22 @@ export const isBad = ({ attributes }: StoredEvent) =>
 
 export function EventsPage() {
   const about = useLocation().query.get("q") ?? "";
-  const [events, setEvents] = useState<readonly StoredEvent[]>();
-  const [error, setError] = useState("");
-  // Reload the newest events whenever a service or node changes.
-  const services = useTopic("services").rows;
-  const nodes = useTopic("nodes").rows;
-  const load = async (before: number) => {
-    const query = new URLSearchParams({ about, before: String(before) });
-    const found = await apiRequest<readonly StoredEvent[]>(`/api/events?${query}`);
-    setEvents((known) => (before === 0 ? found : [...(known ?? []), ...found]));
-    setError("");
-  };
+  const [wanted, setWanted] = useState({ about, limit: PAGE });
   useEffect(() => {
-    const timer = setTimeout(() => void load(0).catch((reason: Error) => setError(reason.message)), WAIT_MS);
+    if (about === wanted.about) return;
+    const timer = setTimeout(() => setWanted({ about, limit: PAGE }), TYPING_MS);
     return () => clearTimeout(timer);
-  }, [about, services, nodes]);
-  const last = events?.at(-1);
+  }, [about]);
+  const { limit } = wanted;
+  const {
+    value: events,
+    error,
+    isCurrent,
+  } = useApi<readonly StoredEvent[]>(
+    `/api/events?${new URLSearchParams({ about: wanted.about, limit: String(limit) })}`,
+    0,
+    about === "" && limit <= 5 * PAGE ? REFRESH_MS : SLOW_REFRESH_MS,
+  );
   return (
     <>
       <div class="head">
@@ -62,11 +65,18 @@ export function EventsPage() {
       {events?.length === 0 && <p class="none">{about ? "No event matches the filter." : "No events yet."}</p>}
       <ol class="events">
         {folded(withNames(events ?? [])).map(
-          ([event, ...more]) => event && <Line key={event.at + event.id} event={event} more={more} />,
+          ([event, ...more]) =>
+            event && (
+              <Line
+                key={`${event.at}/${event.id}/${changeOf(event)}/${event.attributes.by}`}
+                event={event}
+                more={more}
+              />
+            ),
         )}
       </ol>
-      {last && (events?.length ?? 0) % PAGE === 0 && (
-        <button type="button" onClick={() => void load(last.at).catch((reason: Error) => setError(reason.message))}>
+      {isCurrent && events?.length === limit && (
+        <button type="button" onClick={() => setWanted({ ...wanted, limit: limit + PAGE })}>
           Load older events
         </button>
       )}

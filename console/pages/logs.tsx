@@ -2,22 +2,27 @@
  * The Logs page: merges the logs of selected services and nodes by time. Searches run on the nodes that store the logs.
  */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { withoutColours } from "../../src/base/log-text.ts";
 import type { LogRow } from "../../src/diagnostics/inspect/types.ts";
 import { useTopic } from "../subscriptions.ts";
 import { choose, useLocation } from "../router.ts";
-import { followLogs } from "../log-stream.ts";
-import { clock, count } from "../format.ts";
+import { indented, MAX_LINES } from "../log-buffer.ts";
+import { followLogs, type LogCut } from "../log-stream.ts";
+import { clock, count, number } from "../format.ts";
 
 const LINE = 18;
 /** The number of lines rendered above and below the viewport. */
 const OVERSCAN = 20;
-const TAIL = "200";
+/** The lines of each task that are loaded at first. */
+const TAIL = 200;
 
 export function LogsPage() {
   const { query } = useLocation();
   const services = query.getAll("service");
   const nodes = query.getAll("node");
   const search = query.get("search") ?? "";
+  const until = Number(query.get("until")) || Number.POSITIVE_INFINITY;
+  const tail = search || query.has("until") ? "all" : String(Number(query.get("tail")) || TAIL);
   const names = [...useTopic("services").rows.values()].map(({ name }) => name).sort();
   const [typed, setTyped] = useState(search);
   /** A standalone container, whose logs are shown on their own. */
@@ -27,7 +32,7 @@ export function LogsPage() {
     on: query.get("on") ?? "",
     host: query.get("host") ?? "",
   };
-  const isChosen = services.length + nodes.length > 0 || container.container !== "";
+  const isChosen = services.length + nodes.length > 0 || container.container !== "" || search !== "";
   const set = (next: readonly string[]) => {
     const address = new URLSearchParams();
     for (const name of next) address.append("service", name);
@@ -80,7 +85,7 @@ export function LogsPage() {
           class="push"
           onSubmit={(event) => {
             event.preventDefault();
-            choose({ search: typed });
+            choose({ search: typed, until: "" });
           }}
         >
           <input
@@ -95,14 +100,16 @@ export function LogsPage() {
       </div>
       {isChosen ? (
         <Lines
-          key={[...services, "/", ...nodes, "/", container.container, search].join()}
+          key={[...services, "/", ...nodes, "/", container.container, search, tail, until].join()}
           services={services}
           nodes={nodes}
           container={container}
           search={search}
+          tail={tail}
+          until={until}
         />
       ) : (
-        <p class="none">Select one or more services to view their logs.</p>
+        <p class="none">Select one or more services to view their logs, or search all of them.</p>
       )}
     </div>
   );
@@ -113,11 +120,15 @@ function Lines({
   nodes,
   container,
   search,
+  tail,
+  until,
 }: {
   readonly services: readonly string[];
   readonly nodes: readonly string[];
   readonly container: Readonly<Record<string, string>>;
   readonly search: string;
+  readonly tail: string;
+  readonly until: number;
 }) {
   const box = useRef<HTMLDivElement>(null);
   /** `shown` is frozen while the user has scrolled up; `all` keeps receiving lines. */
@@ -126,6 +137,7 @@ function Lines({
   const [top, setTop] = useState(0);
   const [picked, setPicked] = useState<LogRow>();
   const [notes, setNotes] = useState<readonly string[]>([]);
+  const [cut, setCut] = useState<LogCut>("");
   const follows = useRef(true);
   /** The scroll position at which the view was last at the bottom. */
   const end = useRef(0);
@@ -136,8 +148,9 @@ function Lines({
   };
   useEffect(() => {
     let drawing = false;
-    const request = { service: services, node: nodes, ...container, search, tail: search ? "all" : TAIL };
-    return followLogs(request, lines.current.all, (added, warnings) => {
+    const request = { service: services, node: nodes, ...container, search, tail, until };
+    return followLogs(request, lines.current.all, (added, warnings, missing) => {
+      setCut(missing);
       setNotes(warnings);
       lines.current.fresh += added;
       if (drawing) return;
@@ -197,6 +210,7 @@ function Lines({
         <span>
           {shown.length === 0 ? (search ? "No matches yet." : "No log lines yet.") : count(shown.length, "line")}
         </span>
+        <Cut cut={cut} tail={Number(tail)} until={until} oldest={lines.current.all[0]?.time ?? 0} />
         {!follows.current && (
           <button
             type="button"
@@ -223,16 +237,47 @@ function Lines({
               Close
             </button>
           </p>
-          <pre>{pretty(picked.line)}</pre>
+          <pre>{indented(withoutColours(picked.line))}</pre>
         </div>
       )}
     </>
   );
 }
 
-/** Strips ANSI escape sequences. */
-// biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern must match ESC
-const plain = (line: string) => line.replace(/\u001b\[[\d;?]*[A-Za-z]/g, "");
+interface CutProps {
+  readonly cut: LogCut;
+  readonly tail: number;
+  readonly until: number;
+  /** The time of the first line. */
+  readonly oldest: number;
+}
+
+/** Says which lines are not shown, and leads to them. */
+function Cut({ cut, tail, until, oldest }: CutProps) {
+  const earlier = () => choose(cut === "tail" ? { tail: String(tail * 10) } : { until: String(oldest) });
+  return (
+    <>
+      {cut && (
+        <span>
+          {cut === "tail"
+            ? `Each task's log starts ${number(tail)} lines back.`
+            : `Only the last ${number(MAX_LINES)} are shown.`}{" "}
+          <button type="button" class="plain" onClick={earlier}>
+            Earlier lines
+          </button>
+        </span>
+      )}
+      {Number.isFinite(until) && (
+        <span>
+          Up to {new Date(until).toLocaleString()}.{" "}
+          <button type="button" class="plain" onClick={() => choose({ until: "" })}>
+            Newest lines
+          </button>
+        </span>
+      )}
+    </>
+  );
+}
 
 function Line({
   row,
@@ -243,7 +288,7 @@ function Line({
   readonly search: string;
   readonly pick: (row: LogRow) => void;
 }) {
-  const text = plain(row.line);
+  const text = withoutColours(row.line);
   const at = search === "" ? -1 : text.toLowerCase().indexOf(search.toLowerCase());
   return (
     // biome-ignore lint/a11y/useKeyWithClickEvents: the whole line is readable in place; a click only shows it wrapped
@@ -270,14 +315,6 @@ function Line({
 /** The number of colours that distinguish log sources. The colours have no other meaning. */
 const HUES = 6;
 const hueOf = (who: string) => [...who].reduce((sum, letter) => sum + letter.charCodeAt(0), 0) % HUES;
-
-function pretty(line: string): string {
-  try {
-    return JSON.stringify(JSON.parse(line), null, 2);
-  } catch {
-    return plain(line);
-  }
-}
 
 function download(rows: readonly LogRow[]): void {
   const text = rows.map(

@@ -1,13 +1,14 @@
 /** The page of one overlay network: its settings, its services and its state on each node. */
 import type { NetworkRow } from "../../src/diagnostics/rows/types.ts";
-import { apiRequest, useApi } from "../api.ts";
+import { apiRequest, ONCE, useApi } from "../api.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
-import { Action, Opener } from "../components/action.tsx";
-import { Port, ReplicaBar, Table } from "../components/common.tsx";
+import { Action, Opener, RemovalBlockers } from "../components/action.tsx";
+import { Failure, Port, ReplicaBar, Table } from "../components/common.tsx";
 import { FlowGraph } from "../components/flow-graph.tsx";
 import { PolicyCheck } from "../components/policy-check.tsx";
-import { byName, count, list } from "../format.ts";
+import { byName, count } from "../format.ts";
 import { explainLabel } from "../label-help.ts";
+import { useNodeStates } from "../node-states.ts";
 import { navigate, networkAt, nodeAt, serviceAt, stackAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
 import type { Hosts } from "./networks.tsx";
@@ -46,10 +47,7 @@ function Known({ network }: { readonly network: NetworkRow }) {
         <span class="soft">{network.ingress ? "the network of the routing mesh" : "overlay network"}</span>
         {removes && (
           <span class="buttons push">
-            <Opener
-              label="Remove …"
-              dialog={(close) => <Removal network={network} users={services.map(({ name }) => name)} close={close} />}
-            />
+            <Opener label="Remove …" dialog={(close) => <Removal network={network} close={close} />} />
           </span>
         )}
       </div>
@@ -99,7 +97,7 @@ function Known({ network }: { readonly network: NetworkRow }) {
 }
 
 function Settings({ network }: { readonly network: NetworkRow }) {
-  const { value } = useApi<NetworkOptions>(`/api/networks/${network.id}/options`);
+  const { value } = useApi<NetworkOptions>(`/api/networks/${network.id}/options`, 0, ONCE);
   const encrypted = value?.options.encrypted;
   return (
     <dl class="facts">
@@ -141,7 +139,7 @@ function Settings({ network }: { readonly network: NetworkRow }) {
 
 /** A node has the network only while one of its containers uses it. */
 function OnNodes({ id, running }: { readonly id: string; readonly running: number }) {
-  const { value } = useApi<Hosts>("/api/networks/state", running);
+  const { value } = useApi<Hosts>("/api/networks/state", `${running}/${useNodeStates()}`);
   if (!value) return null;
   const nodes = value.hosts
     .map((host) => ({ ...host, network: host.networks?.find((one) => one.id === id) }))
@@ -180,15 +178,8 @@ function OnNodes({ id, running }: { readonly id: string; readonly running: numbe
   );
 }
 
-function Removal({
-  network: { id, name },
-  users,
-  close,
-}: {
-  readonly network: NetworkRow;
-  readonly users: readonly string[];
-  readonly close: () => void;
-}) {
+function Removal({ network: { id, name }, close }: { readonly network: NetworkRow; readonly close: () => void }) {
+  const { value: users, error } = useApi<readonly string[]>(`/api/networks/${id}/users`, 0, ONCE);
   const run = async () => {
     await apiRequest(`/api/networks/${id}/remove`, {});
     navigate("/networks");
@@ -200,10 +191,12 @@ function Removal({
       run={run}
       close={close}
       danger={true}
-      disabled={users.length > 0}
+      disabled={users?.length !== 0}
       command={`docker network rm ${shellWord(name)}`}
     >
-      <p>{users.length > 0 ? `It cannot be removed while it is used by ${list(users)}.` : "No service uses it."}</p>
+      <Failure text={error} />
+      <RemovalBlockers users={users} />
+      {users?.length === 0 && <p>No service or container uses it.</p>}
     </Action>
   );
 }

@@ -7,6 +7,7 @@ import type { TrafficRow } from "../../src/diagnostics/watch/types.ts";
 import type { NetworkRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { useApi } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
+import { useNodeStates } from "../node-states.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Opener } from "../components/action.tsx";
 import { EmptyState } from "../components/containers.tsx";
@@ -42,10 +43,13 @@ function NetworkMap() {
   const all = useTopic("services").rows;
   const place = useLocation();
   const query = place.query.get("q") ?? "";
-  const terms = parseFilter(query, ["name", "stack", "network"]);
+  const terms = parseFilter(query, ["name", "stack", "network", "subnet"]);
   const reach = usePortHost();
   const creates = useSwarmAdmin();
-  const { value: state } = useApi<Hosts>(ready && rows.size > 0 ? "/api/networks/state" : "", [...rows.keys()].join());
+  const { value: state } = useApi<Hosts>(
+    ready && rows.size > 0 ? "/api/networks/state" : "",
+    `${[...rows.keys()]}/${useNodeStates()}`,
+  );
   const chosen = [...all.values()].find(({ name }) => name === place.query.get("service"));
   const talk = useTraffic(chosen?.name ?? "");
   const networks = [...rows.values()]
@@ -54,10 +58,15 @@ function NetworkMap() {
       network,
       members: network.services
         .flatMap((id) => all.get(id) ?? [])
-        .filter(({ name, stack }) => matches({ name, stack, network: network.name }, terms))
+        .filter(({ name, stack }) =>
+          matches({ name, stack, network: network.name, subnet: network.subnets.join(" ") }, terms),
+        )
         .sort(byName),
     }))
-    .filter(({ network: { name, stack }, members }) => members.length > 0 || matches({ stack, network: name }, terms));
+    .filter(
+      ({ network: { name, stack, subnets }, members }) =>
+        members.length > 0 || matches({ stack, network: name, subnet: subnets.join(" ") }, terms),
+    );
   const attached = new Set([...rows.values()].flatMap(({ services }) => services));
   const detached = ready ? [...all.keys()].filter((id) => !attached.has(id)).length : 0;
   return (

@@ -8,7 +8,7 @@ import type { StatusView } from "../../src/diagnostics/inspect/types.ts";
 import type { NodeRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
 import type { StatefulSlotList } from "../../src/swarm/volumes/slot-views.ts";
-import { useApi, useRefresh } from "../api.ts";
+import { useApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { Opener } from "../components/action.tsx";
 import { Change, type RequestedChange } from "../components/change.tsx";
@@ -21,13 +21,12 @@ import { NodeLabels } from "../components/node-actions.tsx";
 import { FreeDisk, UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
 import { WithCode } from "../components/with-code.tsx";
 import { bytes, count } from "../format.ts";
+import { useTasks } from "../node-states.ts";
 import { pinnedDataWarnings, slotsPinnedTo } from "../pinned-data.ts";
-import { serviceAt } from "../router.ts";
+import { navigate, serviceAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
 import { InUse, NodeState } from "./nodes.tsx";
 import { TaskReason, taskTone } from "./service.tsx";
-
-const SLOTS_REFRESH_MS = 10_000;
 
 export function NodePage({ name }: { readonly name: string }) {
   const { rows, ready } = useTopic("nodes");
@@ -46,7 +45,7 @@ export function NodePage({ name }: { readonly name: string }) {
 }
 
 function Known({ node }: { readonly node: NodeRow }) {
-  const tasks = [...useTopic(`node:${node.id}`).rows.values()]
+  const tasks = useTasks(`node:${node.id}`)
     .filter(({ desired }) => desired === "running" || desired === "ready" || desired === "complete")
     .sort((a, b) => (a.serviceName === b.serviceName ? a.slot - b.slot : a.serviceName < b.serviceName ? -1 : 1));
   const operates = usePermission("operate");
@@ -59,8 +58,7 @@ function Known({ node }: { readonly node: NodeRow }) {
       (row): row is Finding => "level" in row && (row.about === node.id || row.causedBy === `node/${node.id}`),
     ),
   );
-  const [tick] = useRefresh(SLOTS_REFRESH_MS);
-  const slots = useApi<StatefulSlotList>("/api/slots", `${tick}/${node.state}`).value?.slots;
+  const slots = useApi<StatefulSlotList>("/api/slots", node.state).value?.slots;
   const pinned = slots && slotsPinnedTo(node.id, slots);
   return (
     <>
@@ -277,9 +275,7 @@ function Buttons({
           Pause …
         </button>
       )}
-      {isAdmin && (
-        <Opener label="Labels …" dialog={(close) => <NodeLabels node={node} close={close} next={setRequest} />} />
-      )}
+      {isAdmin && <Opener label="Labels …" dialog={(close) => <NodeLabels node={node} close={close} />} />}
       {isAdmin && (
         <button type="button" onClick={() => setRole(role === "worker" ? "manager" : "worker")}>
           {role === "worker" ? "Promote …" : "Demote …"}
@@ -296,7 +292,7 @@ function Buttons({
               title: `Remove ${name} from the swarm`,
               command: `docker node rm ${shellWord(name)}`,
               loses: [...dataWarnings, "The node must join again to return to the swarm."],
-              done: () => history.back(),
+              done: () => navigate("/nodes"),
             })
           }
         >

@@ -12,7 +12,7 @@ import { JoinCommand } from "../components/node-actions.tsx";
 import { usePermission, useSwarmAdmin } from "../capabilities.ts";
 import { useUsage } from "../components/load.tsx";
 import { Filter, Table } from "../components/common.tsx";
-import { isHealthy, Tiles } from "../components/tiles.tsx";
+import { isHealthy, rolesOf, stateOf, Tiles } from "../components/tiles.tsx";
 import { nodeAt, useLocation } from "../router.ts";
 import { byName, bytes, number } from "../format.ts";
 import { FreeDisk } from "../components/usage-graphs.tsx";
@@ -20,8 +20,9 @@ import { FreeDisk } from "../components/usage-graphs.tsx";
 const columnsOf = (node: NodeRow) => ({
   name: node.name,
   address: node.address,
-  role: node.role,
-  state: node.state,
+  role: rolesOf(node),
+  state: stateOf(node),
+  message: node.message,
   availability: node.availability,
   engine: `${node.skein ? "skein" : "docker"} ${node.engine}`,
   label: Object.entries(node.labels)
@@ -82,14 +83,8 @@ export function NodesPage() {
 
 /** Shows a node's state as a coloured label. */
 export function NodeState({ node }: { readonly node: NodeRow }) {
-  if (node.state !== "ready") return <span class="bad">{node.state}</span>;
-  if (node.reachable === false) return <span class="bad">manager unreachable</span>;
-  if (node.blockedPaths?.length) return <span class="bad">overlay traffic blocked</span>;
-  return node.availability === "active" ? (
-    <span class="good">ready</span>
-  ) : (
-    <span class="warn">{node.availability}</span>
-  );
+  const isInactive = stateOf(node) === node.availability;
+  return <span class={isHealthy(node) ? "good" : isInactive ? "warn" : "bad"}>{stateOf(node)}</span>;
 }
 
 const Line = memo(({ node, usage }: { readonly node: NodeRow; readonly usage: UsageRow | undefined }) => {

@@ -6,14 +6,15 @@ import { isDegraded } from "../../src/diagnostics/rows/degraded.ts";
 import type { NodeRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import type { Summary } from "../../src/diagnostics/watch/types.ts";
 import type { StoredEvent } from "../../src/engine/event-types.ts";
-import { useApi, useRefresh } from "../api.ts";
+import { useApi } from "../api.ts";
 import { usePortHost } from "../capabilities.ts";
 import { Ago, Port, ReplicaBar } from "../components/common.tsx";
 import { StandaloneContainers } from "../components/containers.tsx";
 import { DoctorChecks, Findings, mergeFindings, useDoctor } from "../components/findings.tsx";
 import { isHealthy } from "../components/tiles.tsx";
 import { UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
-import { changeOf, nameOf, recentChanges } from "../event-format.ts";
+import { changeOf } from "../../src/console/event-text.ts";
+import { nameOf, recentChanges } from "../event-format.ts";
 import { byName, count } from "../format.ts";
 import { nodeAt, serviceAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
@@ -23,7 +24,6 @@ import { NodeState } from "./nodes.tsx";
 /** The lengths of the lists. Each links to the page that has the rest. */
 const MAX_NODES = 9;
 const MAX_LINES = 10;
-const EVENTS_REFRESH_MS = 30_000;
 
 /** Summarizes the state of the swarm or host in one sentence. */
 export function summaryOf(summary: Summary, findings: readonly Finding[]): string {
@@ -202,12 +202,8 @@ function Services({ services }: { readonly services: readonly ServiceRow[] }) {
 
 /** Task events are left out, because a single crash loop would fill the list. */
 function RecentChanges({ changedAt }: { readonly changedAt: number }) {
-  const [tick] = useRefresh(EVENTS_REFRESH_MS);
   // Reload at most every two seconds while services change.
-  const { value } = useApi<readonly StoredEvent[]>(
-    "/api/events?exclude=task",
-    `${tick}/${Math.floor(changedAt / 2_000)}`,
-  );
+  const { value } = useApi<readonly StoredEvent[]>("/api/events?exclude=task", Math.floor(changedAt / 2_000));
   return (
     <section>
       <Heading title="Recent changes" href="/events" more="All events" />

@@ -1,7 +1,7 @@
 /** The Secrets and Configs pages. A secret's value can be entered, but never read. */
 import { useState } from "preact/hooks";
 import type { ListedSecret } from "../../src/console/types.ts";
-import { apiRequest, useApi, useRefresh } from "../api.ts";
+import { apiRequest, ONCE, useApi } from "../api.ts";
 import { useIsManager, useSwarmAdmin } from "../capabilities.ts";
 import { Action, Opener, TextField } from "../components/action.tsx";
 import { Ago, Dialog, Failure, Filter, ServiceLinks, Table } from "../components/common.tsx";
@@ -12,20 +12,22 @@ import { stackAt, useLocation } from "../router.ts";
 
 type Type = "secret" | "config";
 
-const REFRESH_MS = 10_000;
 /** SwarmKit's limit for a secret. For a config it is the most that fits a request to the console. */
 const maxBytes = { secret: 500 << 10, config: 750 << 10 } as const;
 
 export function SecretsPage({ type }: { readonly type: Type }) {
-  const [tick, refresh] = useRefresh(REFRESH_MS);
   const [isManager, isAdmin] = [useIsManager(), useSwarmAdmin()];
-  const { value, error } = useApi<readonly ListedSecret[]>(isManager ? `/api/${type}s` : "", tick);
+  const { value, error, refresh } = useApi<readonly ListedSecret[]>(isManager ? `/api/${type}s` : "");
   const query = useLocation().query.get("q") ?? "";
-  const terms = parseFilter(query, ["name", "stack", "service"]);
-  const shown = (value ?? [])
-    .filter(({ name, stack, services }) => matches({ name, stack, service: services.join(" ") }, terms))
-    .sort((a, b) => byName(a, b) || b.created - a.created);
+  const terms = parseFilter(query, ["name", "stack", "version", "service"]);
   const versionOf = versionsIn(value ?? []);
+  const shown = (value ?? [])
+    .filter((object) => {
+      const { name, stack, services, rollbacks } = object;
+      const service = [...services, ...rollbacks.map((user) => `a rollback of ${user}`)].join(" ") || "unused";
+      return matches({ name, stack, version: versionOf(object), service }, terms);
+    })
+    .sort((a, b) => byName(a, b) || b.created - a.created);
   return (
     <>
       <div class="head">
@@ -178,7 +180,7 @@ function Creation({ type, close, refresh }: Pick<LineProps, "type" | "refresh"> 
 }
 
 function Content({ id, name, close }: { readonly id: string; readonly name: string; readonly close: () => void }) {
-  const { value, error } = useApi<{ readonly data: string }>(`/api/configs/${id}/data`);
+  const { value, error } = useApi<{ readonly data: string }>(`/api/configs/${id}/data`, 0, ONCE);
   const data = Uint8Array.from(atob(value?.data ?? ""), (character) => character.charCodeAt(0));
   return (
     <Dialog label={name} className="edit" close={close}>

@@ -17,6 +17,7 @@ import { ServiceData } from "../components/service-data.tsx";
 import { openTerminal } from "../components/terminals.tsx";
 import { matches, parseFilter } from "../filter.ts";
 import { count } from "../format.ts";
+import { useTasks } from "../node-states.ts";
 import { networkAt, nodeAt, stackAt, useLocation } from "../router.ts";
 import { hasFailed, type SlotRow, slotRows } from "../slots.ts";
 import { useTopic } from "../subscriptions.ts";
@@ -30,12 +31,19 @@ export function taskTone(task: TaskRow): string {
   return isNormal(task) ? "" : hasFailed(task) ? "bad" : "warn";
 }
 
-/** Shows why a task failed, or what it is waiting for. */
-export function TaskReason({ task }: { readonly task: TaskRow }) {
+const stateNote = ({ task, isReplacement }: SlotRow) =>
+  (!task.current && task.state === "running" ? ", previous version" : "") + (isReplacement ? ", replacement" : "");
+
+/** Why a task failed, or what it is waiting for. */
+function reasonOf(task: TaskRow): string {
   // A message of one word, such as "prepared", only repeats the state.
   const message = !isNormal(task) && task.message.includes(" ") ? task.message : "";
   const isHeld = task.state === "ready" && task.desired === "ready";
-  const text = task.error || message || (isHeld ? "waits for the restart delay, or for its predecessor to stop" : "");
+  return task.error || message || (isHeld ? "waits for the restart delay, or for its predecessor to stop" : "");
+}
+
+export function TaskReason({ task }: { readonly task: TaskRow }) {
+  const text = reasonOf(task);
   if (text === "") return null;
   return (
     <span class={`why ${taskTone(task) === "bad" ? "bad" : "warn"}`}>
@@ -63,19 +71,28 @@ function Missing({ name }: { readonly name: string }) {
 }
 
 function Known({ service }: { readonly service: ServiceRow }) {
-  const { rows } = useTopic(`tasks:${service.id}`);
+  const tasks = useTasks(`tasks:${service.id}`);
   const query = useLocation().query.get("q") ?? "";
   const reach = usePortHost();
   const isAdmin = usePermission("admin");
   const nodes = useTopic("nodes").rows;
-  const terms = parseFilter(query, ["node", "state", "slot", "error", "container"]);
-  const slots = slotRows([...rows.values()], service.mode);
-  const shown = slots.filter(({ task, key }) =>
-    matches(
-      { node: task.nodeName, state: task.state, slot: key, error: task.error, container: task.container, id: task.id },
+  const terms = parseFilter(query, ["node", "state", "slot", "error", "container", "address"]);
+  const slots = slotRows(tasks, service.mode);
+  const shown = slots.filter((slot) => {
+    const { task, key } = slot;
+    return matches(
+      {
+        node: task.nodeName,
+        state: task.state + stateNote(slot),
+        slot: key,
+        error: reasonOf(task),
+        container: task.container,
+        address: task.addresses.map(({ address }) => address).join(" "),
+        id: task.id,
+      },
       terms,
-    ),
-  );
+    );
+  });
   const running = shown.filter(({ task }) => task.state === "running" && nodes.get(task.node)?.skein);
   const usage = useUsage(
     "usage",
@@ -185,7 +202,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
 }
 
 function SlotLine({
-  slot: { key, task, past, isReplacement },
+  slot,
   change,
   usage,
 }: {
@@ -193,6 +210,7 @@ function SlotLine({
   readonly change: boolean;
   readonly usage: UsageRow | undefined;
 }) {
+  const { key, task, past } = slot;
   const failures = past.filter(hasFailed);
   const last = failures[0];
   return (
@@ -200,8 +218,7 @@ function SlotLine({
       <td class="tight">{key === task.node ? task.nodeName : key}</td>
       <td>
         <State text={task.state} tone={taskTone(task)} at={task.since} />
-        {!task.current && task.state === "running" && <span class="soft">, previous version</span>}
-        {isReplacement && <span class="soft">, replacement</span>}
+        <span class="soft">{stateNote(slot)}</span>
         <TaskReason task={task} />
       </td>
       <td class="tight">{task.node && <a href={nodeAt(task.nodeName)}>{task.nodeName}</a>}</td>

@@ -2,47 +2,63 @@
 import { useState } from "preact/hooks";
 import type { AcrossNodes, ListedVolume } from "../../src/console/types.ts";
 import type { StatefulSlotList, StatefulSlotView } from "../../src/swarm/volumes/slot-views.ts";
-import { useApi } from "../api.ts";
+import { ONCE, useApi } from "../api.ts";
 import { useIsManager } from "../capabilities.ts";
 import { Ago, Failure, ServiceLinks, Table } from "../components/common.tsx";
 import { OldCopies } from "../components/old-copies.tsx";
 import { SlotTable } from "../components/stateful-slots.tsx";
 import { copyRole, type VolumeUse, volumeUses } from "../copies.ts";
-import { isUsed, Listing, NodeLinks, Removal, Users, usersText, useStored } from "../components/storage.tsx";
+import {
+  isUsed,
+  Listing,
+  NodeLinks,
+  Removal,
+  STORAGE_REFRESH_MS,
+  Users,
+  usersText,
+  useStored,
+} from "../components/storage.tsx";
 import { matches, parseFilter } from "../filter.ts";
-import { byName, bytes, list } from "../format.ts";
+import { byName, bytes, clock, list } from "../format.ts";
 
 export function VolumesPage() {
   const stored = useStored<ListedVolume>("volumes");
+  const slots = useApi<StatefulSlotList>(useIsManager() ? "/api/slots?oldCopies" : "", stored.tick, STORAGE_REFRESH_MS);
   const [measured, setMeasured] = useState(0);
-  // Measuring reads every directory, so it runs only on request.
+  // Measuring reads every directory, so it runs only on request, and again once a move or a restore has replaced data.
+  const copies = slots.value?.slots.flatMap(({ volumes }) =>
+    volumes.flatMap(({ oldCopies }) => oldCopies.map(({ id }) => id)),
+  );
+  const seals = stored.items.flatMap(({ node, name, sealed }) => (sealed ? `${node.id}/${name}` : []));
   const sizes = useApi<AcrossNodes<readonly ListedVolume[]>>(
     measured > 0 ? `/api/volumes?sizes&${stored.nodes}` : "",
-    measured,
+    [measured, copies, seals],
+    ONCE,
   );
   const sizeOf = new Map(
-    sizes.value?.nodes.flatMap(({ id, value = [] }) => value.map(({ name, size }) => [`${id}/${name}`, size])),
+    (sizes.isCurrent ? sizes.value?.nodes : undefined)?.flatMap(({ id, value = [] }) =>
+      value.map(({ name, size, sealed }) => [`${id}/${name}`, sealed ? undefined : size]),
+    ),
   );
+  const uses = volumeUses(slots.value?.slots ?? []);
   const terms = parseFilter(stored.filter, ["name", "node", "stack", "driver", "user"]);
   const volumes = stored.items
     .filter((one) =>
       matches(
         {
-          name: one.name,
+          name: isAnonymous(one) ? `${one.name} (anonymous)` : one.name,
           node: one.node.name,
           stack: one.stack,
           driver: one.driver,
-          user:
-            one.sealed?.movedTo !== undefined
-              ? "tombstone"
-              : usersText({ ...one, services: [...one.services, ...one.mountedBy] }),
+          user: isTombstone(one)
+            ? `tombstone: the data has moved to ${one.sealed?.movedTo}`
+            : (one.sealed?.reason ??
+              `${usersText({ ...one, services: [...one.services, ...one.mountedBy] })} ${copyRole(one.node.id, uses.get(one.name))?.text ?? ""}`),
         },
         terms,
       ),
     )
     .sort((a, b) => Number(isAnonymous(a)) - Number(isAnonymous(b)) || byName(a, b) || byName(a.node, b.node));
-  const slots = useApi<StatefulSlotList>(useIsManager() ? "/api/slots?oldCopies" : "", stored.tick);
-  const uses = volumeUses(slots.value?.slots ?? []);
   const stackOf = new Map(stored.items.map(({ name, stack }) => [name, stack]));
   const isShown = (name: string, node: { id: string; name: string } | undefined, user: string) =>
     (stored.nodes.size === 0 || stored.nodes.has("node", node?.id ?? "")) &&
@@ -78,6 +94,7 @@ export function VolumesPage() {
       before={sections}
     >
       <Failure text={sizes.error} />
+      {sizes.isCurrent && <p class="soft">Sizes were measured at {clock(sizes.at)}.</p>}
       <Table
         heads={["Name", "Node", "Used by", "Size", "Driver", "Age"]}
         last="Actions"
@@ -97,15 +114,17 @@ export function VolumesPage() {
                 <UsedBy volume={volume} nodeId={node.id} uses={uses.get(name)} />
               </td>
               <td class="tight">
-                {!volume.sealed && (size !== undefined ? bytes(size) : measured > 0 && (sizes.value ? "unknown" : "…"))}
+                {!volume.sealed &&
+                  (size !== undefined ? bytes(size) : measured > 0 && (sizes.isCurrent ? "unknown" : "…"))}
               </td>
               <td class="soft">{volume.driver}</td>
               <td class="soft tight">
                 <Ago at={volume.created} />
               </td>
               <td class="actions">
-                {!isUsed(volume) && !volume.sealed && (
+                {(isTombstone(volume) || (!isUsed(volume) && !volume.sealed)) && (
                   <Removal
+                    effect={isTombstone(volume) ? "This removes only the tombstone. An old copy stays." : undefined}
                     warning={removalWarning(volume, copyRole(node.id, uses.get(name)))}
                     type="volume"
                     name={name}
@@ -123,6 +142,7 @@ export function VolumesPage() {
   );
 }
 
+const isTombstone = ({ sealed }: ListedVolume) => sealed?.movedTo !== undefined;
 const isAnonymous = ({ name }: ListedVolume) => /^[0-9a-f]{64}$/.test(name);
 
 /** Stopped containers still refer to a copy that their slot has left, so they do not show which one is current. */
@@ -153,7 +173,12 @@ function UsedBy({
   );
 }
 
-function removalWarning({ mountedBy }: ListedVolume, role: ReturnType<typeof copyRole>): string {
+function removalWarning(volume: ListedVolume, role: ReturnType<typeof copyRole>): string {
+  const { mountedBy } = volume;
+  if (isTombstone(volume)) {
+    const blocked = isUsed(volume) ? " Remove the stopped containers that refer to it first." : "";
+    return `A container that uses this name on this node then gets an empty volume.${blocked}`;
+  }
   if (role?.isCurrent) return `This is the ${role.text}.`;
   return mountedBy.length > 0 ? `It may hold the data of ${list(mountedBy)}.` : "";
 }

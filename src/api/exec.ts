@@ -14,11 +14,13 @@ export function execRoutes(engine: Engine): ApiRoute[] {
     remoteExecRoute("POST", "/containers/:name*/exec", async (request) =>
       json(await containers.execCreate(request.params.name, await request.json(execConfig)), 201),
     ),
+    // With `hangup`, the end of the connection hangs up the terminal, as with SSH. Docker leaves its processes running.
     remoteExecRoute("POST", "/exec/:id/start", async (request) => {
       const { Detach, Tty, ConsoleSize } = await request.json(startBody);
       const session = await containers.execStart(request.params.id, {
         detach: Detach,
         tty: Tty,
+        hangsUp: request.query.bool("hangup"),
         ...(ConsoleSize && { consoleSize: ConsoleSize }),
       });
       return Detach ? empty(200) : sessionReply(request, session);

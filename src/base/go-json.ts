@@ -91,3 +91,23 @@ export function struct<F extends Record<string, Decoder<unknown>>>(
     return out as { [K in keyof F]: Decoded<F[K]> };
   };
 }
+
+function unknownField(given: unknown, decoded: unknown, path: string): string | undefined {
+  if (typeof given !== "object" || typeof decoded !== "object" || !given || !decoded) return undefined;
+  for (const [key, value] of Object.entries(given)) {
+    const inner = path ? `${path}.${key}` : key;
+    const found = Object.hasOwn(decoded, key) ? unknownField(value, Reflect.get(decoded, key), inner) : inner;
+    if (found !== undefined) return found;
+  }
+  return undefined;
+}
+
+/** Refuses the fields that `shape` ignores, or matches only regardless of case. */
+export function strict<T>(shape: Decoder<T>): Decoder<T> {
+  return (value, path) => {
+    const decoded = shape(value, path);
+    const field = unknownField(value, decoded, path);
+    if (field !== undefined) throw invalid(`unknown field ${field}`);
+    return decoded;
+  };
+}

@@ -1,7 +1,7 @@
 /** Routes that change services and nodes. The same request is sent twice: to `plan` for a dry run, then to `apply`. */
 import { invalid, SkeinError } from "../base/errors.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
-import { withEdits, parseEdits, valueAt } from "./edit.ts";
+import { refuseNamelessVariables, withEdits, parseEdits, valueAt } from "./edit.ts";
 import { recordAudit } from "./audit.ts";
 import { type Kind, roleForEdits, describeChange } from "./permissions.ts";
 import { type PageRequest, type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
@@ -61,6 +61,10 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
       const spec = specOf(found, change);
       const query = new URLSearchParams({ version: String(found.Version.Index) });
       if (change.act === "rollback") query.set("rollback", "previous");
+      if (plan && kind === "services" && roleForEdits(kind, change.edits) === "admin") {
+        query.set("strict", "1");
+        refuseNamelessVariables(spec, found.Spec);
+      }
       const where = plan ? `/skein/v1${at(kind, found.ID)}/plan` : `${at(kind, found.ID)}/update`;
       try {
         // Do not cancel with the page's request: an update that was sent to the managers takes effect anyway.

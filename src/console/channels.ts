@@ -1,11 +1,13 @@
 /** Multiplexes log streams and terminals over a tab's WebSocket. The page chooses each channel's name. */
 import type { Clock } from "../base/time/clock.ts";
-import { invalid, messageOf, SkeinError } from "../base/errors.ts";
-import { lines, type EngineAddress } from "../base/engine-client.ts";
+import { invalid, SkeinError } from "../base/errors.ts";
+import type { EngineAddress } from "../base/engine-client.ts";
 import { containerLines } from "./container-logs.ts";
-import type { ConsoleUser, Role } from "./roles.ts";
+import { describeError } from "./error-text.ts";
+import type { Role, SignedInUser } from "./roles.ts";
 import { recordAudit } from "./audit.ts";
-import type { Size, Terminals } from "./terminals.ts";
+import { serviceLines } from "./service-logs.ts";
+import { SHELL_EXITED, type Size, type Terminals } from "./terminals.ts";
 
 const MAX_CHANNELS = 16;
 /** The interval at which log lines are sent in batches. */
@@ -14,10 +16,13 @@ const MAX_LINES = 1_000;
 /** The most input that is held for a terminal whose shell is still starting, in characters. */
 const MAX_EARLY_INPUT = 1 << 20;
 
+/** The reason with which a channel is aborted when the page closes it, as opposed to losing its connection. */
+const CLOSED = "closed";
+
 export interface ChannelOptions {
   readonly target: EngineAddress;
   readonly clock: Clock;
-  readonly person: ConsoleUser;
+  readonly person: SignedInUser;
   /** Throws if the user lacks the role. */
   readonly check: (needed: Role) => void;
   readonly terminals: Terminals;
@@ -51,7 +56,7 @@ export class Channels {
     const size = { width: side(message.width, 80), height: side(message.height, 24) };
     const starting = this.#starting.get(channel);
     if (message.open !== undefined) void this.#openChannel(channel, message, size);
-    else if (message.close === true) this.#open.get(channel)?.abort();
+    else if (message.close === true) this.#open.get(channel)?.abort(CLOSED);
     else if (starting && typeof message.input === "string") {
       starting.input = (starting.input + message.input).slice(0, MAX_EARLY_INPUT);
     } else if (starting && message.width !== undefined) starting.size = size;
@@ -60,9 +65,9 @@ export class Channels {
     else if (message.width !== undefined) void terminals.resize(this.#scopedName(channel), size);
   }
 
-  /** Scopes a channel name to the user, so that knowing a name does not give access to another user's shell. */
+  /** Scopes a channel name to the session, so that knowing a name does not give access to another session's shell. */
   #scopedName(channel: string): string {
-    return JSON.stringify([this.#options.person.name, channel]);
+    return JSON.stringify([this.#options.person.sessionId, channel]);
   }
 
   close(): void {
@@ -91,7 +96,8 @@ export class Channels {
       if (!stop.signal.aborted) send({ channel, end: "" });
     } catch (error) {
       const isRefused = error instanceof SkeinError && !["unavailable", "internal"].includes(error.code);
-      if (!stop.signal.aborted) send({ channel, end: messageOf(error), ...(!isRefused && { lost: true }) });
+      const end = await describeError(this.#options.target, error);
+      if (!stop.signal.aborted) send({ channel, end, ...(!isRefused && { lost: true }) });
     } finally {
       if (this.#open.get(channel) === stop) {
         this.#open.delete(channel);
@@ -144,7 +150,7 @@ export class Channels {
     const query = new URLSearchParams({ stdout: "1", stderr: "1", follow: follow ? "1" : "0" });
     for (const name of ["service", "node", "task"]) for (const ref of texts(message[name])) query.append(name, ref);
     for (const name of ["search", "tail", "since"]) if (text(message[name])) query.set(name, text(message[name]));
-    return lines(target, `/skein/v1/logs?${query}`, signal);
+    return serviceLines(target, query, signal);
   }
 
   async #terminal(
@@ -165,9 +171,10 @@ export class Channels {
       room: () => room(signal),
     };
     const isNew = !terminals.has(name);
+    if (isNew && message.resume === true) throw invalid(SHELL_EXITED);
     const early = { input: "", size };
     this.#starting.set(channel, early);
-    const leave = await terminals.join(name, node, container, size, viewer).finally(() => {
+    const leave = await terminals.join(name, { node, container, size, until: person.ended }, viewer).finally(() => {
       if (this.#starting.get(channel) !== early) return;
       this.#starting.delete(channel);
       this.#shells.add(channel);
@@ -181,6 +188,7 @@ export class Channels {
     if (signal.aborted) ended.resolve("");
     const why = await ended.promise;
     leave();
+    if (signal.reason === CLOSED) terminals.hangUp(name);
     if (why !== "" && !signal.aborted) throw invalid(why);
   }
 }

@@ -1,6 +1,7 @@
 /** Reads one container's log from the Engine API, and converts it to the line records that the console's page shows. */
 import { type EngineAddress, sendRequest } from "../base/engine-client.ts";
 import { invalid } from "../base/errors.ts";
+import { lineSearch } from "../base/log-text.ts";
 
 const HEADER = 8;
 const STDERR = 2;
@@ -74,13 +75,13 @@ export async function* containerLines(target: EngineAddress, request: LogRequest
   const path = `/containers/${encodeURIComponent(container)}/logs?${query}`;
   const response = await sendRequest(target, { path, signal });
   const cutter = new OutputCutter(String(response.headers["content-type"]).includes("multiplexed"));
-  const needle = search.toLowerCase();
+  const isMatch = lineSearch(search);
   try {
     for await (const part of response) {
       for (const { stream, text } of cutter.add(part)) {
         const space = text.indexOf(" ");
         const line = text.slice(space + 1);
-        if (needle !== "" && !line.toLowerCase().includes(needle)) continue;
+        if (!isMatch(line)) continue;
         yield { time: Date.parse(text.slice(0, space)), stream, service: name, slot: 0, task: "", node, line };
       }
     }

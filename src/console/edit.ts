@@ -57,3 +57,14 @@ export function parseEdits(value: unknown): SpecEdit[] {
     return { path, from: edit.from, to: edit.to };
   });
 }
+
+/** Refuses a new variable without a name. The managers accept it, but no container can start with it. */
+export function refuseNamelessVariables(spec: unknown, before?: unknown): void {
+  const variablesOf = (document: unknown): unknown[] =>
+    [valueAt(document, ["TaskTemplate", "ContainerSpec", "Env"])].flat();
+  const known = new Set(variablesOf(before));
+  const nameless = variablesOf(spec).find(
+    (entry) => typeof entry === "string" && /^(?:=|$)/.test(entry) && !known.has(entry),
+  );
+  if (nameless !== undefined) throw invalid(`invalid variable ${JSON.stringify(nameless)}: expected name=value`);
+}

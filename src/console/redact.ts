@@ -3,6 +3,7 @@
  * Names, paths, addresses and figures are listed; text that a program or a driver interprets is not. Pure.
  */
 import { isObject } from "../base/collections/object.ts";
+import { withoutRpcPrefix } from "../base/errors.ts";
 import { isPublicOption, keepFields, redact, type RedactionRule } from "../base/redaction/allow-list.ts";
 import { quotedOutput } from "../base/redaction/container-output.ts";
 import { redactToErrorCodes } from "../base/redaction/error-codes.ts";
@@ -104,7 +105,7 @@ export const redactContainers = (containers: unknown): unknown =>
 
 const changedAttributes = "image replicas updatestate role availability state leader desired".split(" ");
 const eventAttributes: RedactionRule = {
-  ...keepFields("name by from change service task node error warning exitCode previous slot move to volumes"),
+  ...keepFields("name by from change changed service task node error warning exitCode previous slot move to volumes"),
   ...keepFields("tick count driver type reclaimed peer network encryption direction mtu expected mended total"),
   ...keepFields(changedAttributes.map((name) => `${name}.old ${name}.new`).join(" ")),
   command: hide,
@@ -150,9 +151,32 @@ function redactMessage(message: string, readsLogs: boolean): string {
   return reason + (output[1] === "health check failed" ? reduce(output[0]) : output[0]);
 }
 
+/** The fields that quote errors. Labels may have the same names, but their text belongs to the user. */
+const errorFields = new Set([
+  "error",
+  "startError",
+  "why",
+  "message",
+  "reason",
+  "detail",
+  "warning",
+  "refused",
+  "lost",
+]);
+
 /** Returns the `JSON.stringify` replacer for every response, error and live update that is sent to this user. */
 export function replacerFor(user: ConsoleUser | undefined) {
-  if (!user || hasRole(user, "admin")) return undefined;
+  const userMaps = new WeakSet<object>();
+  const hideValue = user && !hasRole(user, "admin") ? hiderFor(user) : undefined;
+  return function (this: object, key: string, given: unknown): unknown {
+    if (isObject(given) && /^(?:labels|options|sysctls|driverOpts)$/i.test(key)) userMaps.add(given);
+    const isError = typeof given === "string" && errorFields.has(key) && !userMaps.has(this);
+    const value = isError ? withoutRpcPrefix(given) : given;
+    return hideValue ? hideValue(key, value) : value;
+  };
+}
+
+function hiderFor(user: ConsoleUser) {
   const readsLogs = hasRole(user, "logs");
   return (key: string, value: unknown) => {
     if (isObject(value) && (key === "labels" || key === "options")) return options(value);

@@ -17,6 +17,18 @@ export interface ConsoleUser {
   readonly role: Role;
 }
 
+/** A user with a session. If the user's role changes, the session ends and another takes its place. */
+export interface SignedInUser extends ConsoleUser {
+  /** Not a secret. A tab drops what it has loaded when this changes. */
+  readonly sessionId: string;
+  /** Aborts when the session ends. Its reason is `ROLE_CHANGED` if the user stays signed in. */
+  readonly ended: AbortSignal;
+  /** Restarts the idle timeout. Only the user's own actions do, not the page's requests. */
+  readonly noteActivity: () => void;
+}
+
+export const ROLE_CHANGED = "role changed";
+
 export const hasRole = ({ role }: ConsoleUser, needed: Role): boolean => roles.indexOf(role) >= roles.indexOf(needed);
 
 /** Returns the information about the current user that is sent to the page. */

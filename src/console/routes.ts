@@ -4,7 +4,7 @@
  */
 import type { IncomingMessage } from "node:http";
 import { forbidden, invalid, notFound, SkeinError } from "../base/errors.ts";
-import { hasRole, type ConsoleUser, type Role } from "./roles.ts";
+import { hasRole, type ConsoleUser, type Role, type SignedInUser } from "./roles.ts";
 
 interface BaseRequest {
   readonly params: Readonly<Record<string, string>>;
@@ -73,7 +73,7 @@ export interface Authenticator {
   /**
    * Identifies the sender. `token` comes from a WebSocket's first message. Returns undefined without a valid session.
    */
-  readonly userOf: (request: IncomingMessage, token?: string) => ConsoleUser | undefined;
+  readonly userOf: (request: IncomingMessage, token?: string) => SignedInUser | undefined;
   /** Returns the error message for a user who lacks a role. */
   readonly roleError: (person: ConsoleUser, needed: Role) => string;
 }

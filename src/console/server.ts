@@ -11,6 +11,7 @@ import { errnoOf, invalid, messageOf, SkeinError } from "../base/errors.ts";
 import { keepAlive } from "../base/net/keep-alive.ts";
 import type { EngineAddress } from "../base/engine-client.ts";
 import { engineRoutes } from "./engine.ts";
+import { describeError } from "./error-text.ts";
 import { fileRoutes, indexOf } from "./static-files.ts";
 import { type ConsoleOrigin, pageHeaders, originError } from "./origin-check.ts";
 import { replacerFor } from "./redact.ts";
@@ -80,9 +81,16 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
     } catch (error) {
       const status = error instanceof SkeinError ? error.status : 500;
       if (response.headersSent) response.destroy();
-      // A stale link gets the page, which shows its own "not found" message.
-      else if (status === 404 && isNavigation(request)) send(response, indexOf(options.files), status);
-      else send(response, pageJson({ message: messageOf(error) }), status, user);
+      // A stale or malformed link gets the page, which shows its own "not found" message.
+      else if ((status === 404 || status === 400) && isNavigation(request))
+        send(response, indexOf(options.files), status);
+      else
+        send(
+          response,
+          pageJson({ message: user ? await describeError(target, error) : messageOf(error) }),
+          status,
+          user,
+        );
     }
   }
 

@@ -2,6 +2,7 @@
  * The single-user console. It listens only on 127.0.0.1 and is started by a user who already has access to the engine's
  * socket. A one-time link grants access.
  */
+import { setMaxListeners } from "node:events";
 import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
 import { userInfo } from "node:os";
@@ -41,7 +42,11 @@ export function linkAuthenticator(
   change: boolean,
   name = process.env.SUDO_USER || userInfo().username,
 ): Authenticator {
-  const person = { name, from: "skein console", role: change ? "admin" : "logs" } as const;
+  const role = change ? "admin" : "logs";
+  // The session lasts as long as the process. A tab keeps its input across a restart with the same role.
+  const session = { sessionId: role, ended: new AbortController().signal, noteActivity: () => {} };
+  setMaxListeners(0, session.ended);
+  const person = { name, from: "skein console", role, ...session } as const;
   return {
     routes: [
       openRoute("GET", "/session", () => pageJson({ by: "link" })),

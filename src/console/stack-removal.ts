@@ -5,6 +5,7 @@ import type { Clock } from "../base/time/clock.ts";
 import { retryOnError } from "../base/time/repeat.ts";
 import { recordAudit } from "./audit.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
+import { outsideUsers, refuseIfUsed } from "./object-users.ts";
 import { type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
 import { STACK_LABEL } from "../base/policy/identity.ts";
 
@@ -52,10 +53,15 @@ export function stackRemovalRoutes(target: EngineAddress, clock: Clock): Console
       const namesOf = (kind: string) => objects.filter((object) => object.kind === kind).map((object) => object.name);
       return pageJson(Object.fromEntries(kinds.map((kind) => [kind, namesOf(kind).sort()])));
     }),
-    consoleRoute("admin", "POST", "/api/stacks/:name/remove", async ({ params: { name = "" }, user }) => {
+    consoleRoute("viewer", "GET", "/api/stacks/:name/users", async ({ params: { name = "" }, signal }) =>
+      pageJson(await outsideUsers(target, await objectsOf(name), signal)),
+    ),
+    consoleRoute("admin", "POST", "/api/stacks/:name/remove", async ({ params: { name = "" }, signal, user }) => {
+      const objects = await objectsOf(name);
+      refuseIfUsed(await outsideUsers(target, objects, signal));
       const removed: string[] = [];
       const failures: string[] = [];
-      for (const object of await objectsOf(name)) {
+      for (const object of objects) {
         const failure = await remove(object.kind, object.id);
         if (failure === undefined) removed.push(object.name);
         else failures.push(`failed to remove ${object.name}: ${failure}`);
@@ -63,7 +69,7 @@ export function stackRemovalRoutes(target: EngineAddress, clock: Clock): Console
       const change = removed.join(", ").slice(0, 1_000);
       if (removed.length > 0)
         await recordAudit(target, user, { type: "stack", action: "remove", id: name, name, change });
-      if (failures.length > 0) throw conflict(failures.join("; "));
+      if (failures.length > 0) throw conflict([...failures, ...(change ? [`removed ${change}`] : [])].join("; "));
       return pageJson({});
     }),
   ];

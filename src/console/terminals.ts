@@ -1,8 +1,9 @@
 /**
  * Terminal sessions in containers on any node. A session belongs to this process rather than to a tab, so it survives a
- * reload or a lost connection, after which its recent output is replayed.
+ * reload or a lost connection, after which its recent output is replayed. When its connection to the engine closes, the
+ * engine hangs it up.
  */
-import type { Duplex } from "node:stream";
+import { addAbortSignal, type Duplex } from "node:stream";
 import type { Clock } from "../base/time/clock.ts";
 import { messageOf, notFound } from "../base/errors.ts";
 import { call, hijackConnection, type EngineAddress } from "../base/engine-client.ts";
@@ -18,6 +19,16 @@ const shellCommand = ["/bin/sh", "-c", "command -v bash >/dev/null 2>&1 && exec 
 export interface Size {
   readonly width: number;
   readonly height: number;
+}
+
+export const SHELL_EXITED = "The shell has exited.";
+
+interface ShellRequest {
+  readonly node: string;
+  readonly container: string;
+  readonly size: Size;
+  /** Hangs the shell up when it aborts. */
+  readonly until: AbortSignal;
 }
 
 export interface Viewer {
@@ -53,13 +64,13 @@ export class Terminals {
   }
 
   /** Attaches to the named session, creating it if needed. Returns a function that detaches. */
-  async join(name: string, node: string, container: string, size: Size, viewer: Viewer): Promise<() => void> {
-    const session = this.#sessions.get(name) ?? (await this.#create(name, node, container, size));
+  async join(name: string, request: ShellRequest, viewer: Viewer): Promise<() => void> {
+    const session = this.#sessions.get(name) ?? (await this.#create(name, request));
     session.alone();
     session.viewers.add(viewer);
     for (const part of session.kept) viewer.write(part);
     session.socket.resume();
-    void this.resize(name, size);
+    void this.resize(name, request.size);
     return () => {
       session.viewers.delete(viewer);
       if (session.viewers.size > 0 || session.socket.destroyed) return;
@@ -83,11 +94,16 @@ export class Terminals {
     await call(session.target, { method: "POST", path }).catch(() => {});
   }
 
+  hangUp(name: string): void {
+    this.#sessions.get(name)?.socket.destroy();
+  }
+
   close(): void {
     for (const { socket } of this.#sessions.values()) socket.destroy();
   }
 
-  async #create(name: string, node: string, container: string, { width, height }: Size): Promise<Session> {
+  async #create(name: string, { node, container, size, until }: ShellRequest): Promise<Session> {
+    const { width, height } = size;
     if (this.#sessions.size >= MAX_SESSIONS) throw notFound(`${MAX_SESSIONS} terminals are open: close one`);
     const target: EngineAddress = node === "" ? this.#target : { kind: "node", via: this.#target, node };
     const io = { AttachStdin: true, AttachStdout: true, AttachStderr: true, Tty: true };
@@ -97,7 +113,7 @@ export class Terminals {
       body: { ...io, ConsoleSize: [height, width], Env: ["TERM=xterm-256color"], Cmd: shellCommand },
     })) as { Id: string };
     const body = { Detach: false, Tty: true, ConsoleSize: [height, width] };
-    const socket = await hijackConnection(target, { method: "POST", path: `/exec/${Id}/start`, body });
+    const socket = await hijackConnection(target, { method: "POST", path: `/exec/${Id}/start?hangup=1`, body });
     const session: Session = { exec: Id, target, socket, viewers: new Set(), kept: [], bytes: 0, alone: () => {} };
     this.#sessions.set(name, session);
     socket.on("data", (data: Buffer) => {
@@ -106,7 +122,7 @@ export class Terminals {
       while (session.bytes > SCROLLBACK_BYTES) session.bytes -= session.kept.shift()?.length ?? 0;
       broadcast(session, data);
     });
-    let why = "The shell has exited.";
+    let why = SHELL_EXITED;
     socket.on("error", (error) => {
       why = messageOf(error);
     });
@@ -116,6 +132,7 @@ export class Terminals {
       this.#sessions.delete(name);
       for (const viewer of session.viewers) viewer.end(why);
     });
+    addAbortSignal(until, socket);
     return session;
   }
 }

@@ -11,7 +11,7 @@ import { type Clock, sleep } from "../base/time/clock.ts";
 import { pollUntil } from "../base/time/repeat.ts";
 import { Channels } from "./channels.ts";
 import { replacerFor } from "./redact.ts";
-import { aboutFor, type ConsoleUser, type Role } from "./roles.ts";
+import { aboutFor, ROLE_CHANGED, type Role, type SignedInUser } from "./roles.ts";
 import { type Authenticator, checkRole } from "./routes.ts";
 import type { Terminals } from "./terminals.ts";
 
@@ -24,8 +24,6 @@ const MAX_TOPICS = 64;
 const HIGH_WATER_MARK = 1 << 20;
 /** Responses have no backpressure, so a tab that keeps sending with this much unread is disconnected. */
 const MAX_UNREAD_BYTES = 32 << 20;
-/** The interval at which the session is revalidated, since it can expire or change role while a tab is open. */
-const REVALIDATE_INTERVAL_MS = 10_000;
 /**
  * Under load, updates of all topics are batched into eight messages per second. After an idle period a burst of `BURST`
  * messages is sent immediately, because one event changes several topics in quick succession and the user waits for the
@@ -45,7 +43,7 @@ export interface LiveOptions {
   readonly clock: Clock;
   readonly gate: Authenticator;
   /** Identifies the user by the token in the first message. Returns undefined without a valid session. */
-  readonly personOf: (received: string) => ConsoleUser | undefined;
+  readonly personOf: (received: string) => SignedInUser | undefined;
   readonly terminals: Terminals;
   /** The address for links to published ports; "" selects the node's address. */
   readonly nodeAddress: string;
@@ -55,8 +53,9 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
   const { target, clock, gate, nodeAddress, personOf, terminals } = options;
   const subscriptions = new Map<string, AbortController>();
   let channels: Channels | undefined;
+  let user: SignedInUser | undefined;
   let cancel = clock.after(AUTH_TIMEOUT_MS, () => socket.close(CLOSE_NO_SESSION, "no session"));
-  let replacer: ReturnType<typeof replacerFor>;
+  let replacer = replacerFor(undefined);
   const sendText = (text: string) => {
     if (socket.readyState === socket.OPEN) socket.send(text);
   };
@@ -101,13 +100,17 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
     replacer = replacerFor(person);
     const check = (needed: Role) => checkRole(gate, person, needed);
     channels = new Channels({ target, clock, person, check, terminals, send, isBehind, room: drained });
-    if (wantsAbout) send({ about: aboutFor(person, nodeAddress) });
-    cancel = clock.every(REVALIDATE_INTERVAL_MS, () => {
-      const now = personOf(received);
-      if (!now) socket.close(CLOSE_NO_SESSION, "the session has ended");
-      // The page reconnects immediately and gets the new role.
-      else if (now.role !== person.role) socket.close(CLOSE_ROLE_CHANGED, "role changed");
-    });
+    user = person;
+    if (wantsAbout) send({ about: { ...aboutFor(person, nodeAddress), sessionId: person.sessionId } });
+    const end = () => {
+      // After a change of role, the page reconnects immediately.
+      if (person.ended.reason === ROLE_CHANGED) socket.close(CLOSE_ROLE_CHANGED, ROLE_CHANGED);
+      else socket.close(CLOSE_NO_SESSION, "the session has ended");
+      // Do not wait for the tab to confirm.
+      release();
+    };
+    person.ended.addEventListener("abort", end);
+    cancel = () => person.ended.removeEventListener("abort", end);
   }
 
   /** Relays a topic to the tab, reconnecting as needed. Topics such as `usage@NODE` are watched on that node. */
@@ -160,9 +163,14 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
     });
   }
   socket.on("message", (data) => {
+    if (socket.readyState !== socket.OPEN) return;
     const received = parse(String(data));
     if (!channels) {
       authenticate(typeof received.session === "string" ? received.session : "", received.about === true);
+      return;
+    }
+    if (received.active === true) {
+      user?.noteActivity();
       return;
     }
     if (received.channel !== undefined) {
@@ -177,13 +185,15 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
     subscribe(topics);
   });
   socket.on("error", () => {});
-  socket.on("close", () => {
+  socket.on("close", release);
+
+  function release(): void {
     cancel();
     stopHeartbeat();
     cancelFlush?.();
     subscribe([]);
     channels?.close();
-  });
+  }
 }
 
 /**

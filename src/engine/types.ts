@@ -284,7 +284,7 @@ export interface Containers {
   execCreate(ref: string, config: ExecConfig): Promise<{ Id: string }>;
   execStart(
     id: string,
-    options: { detach: boolean; tty: boolean; consoleSize?: number[]; detachKeys?: string },
+    options: { detach: boolean; tty: boolean; consoleSize?: number[]; detachKeys?: string; hangsUp?: boolean },
   ): Promise<AttachSession>;
   execInspect(id: string): Json;
   execResize(id: string, width: number, height: number): Promise<void>;

@@ -189,6 +189,7 @@ test("a rebalance is previewed, and moves tasks back to the emptied node", async
   await dialog.getByText("3 tasks move.").waitFor();
   assert.deepEqual(await running("worker-1"), [], "nothing is done yet");
   await dialog.getByRole("button", { name: "Rebalance" }).click();
+  assert.doesNotMatch(await page.locator(".moves").innerText(), /no task had to move/);
   await page.getByText("Finished: 3 tasks moved.").waitFor();
   assert.equal((await running("worker-1")).length, 3);
 });
@@ -323,6 +324,17 @@ test("a pinned database stays down in a drain, as previewed, and Overview offers
   await page.getByText(/ledger\.1 keeps its present version: volume books is on manager/).waitFor();
 });
 
+test("the preview of an activation includes the pinned task that waits for the node", async () => {
+  await lab.ok("manager", "node", "update", "--availability", "drain", "manager");
+  await eventually("ledger waits", async () => /Pending/.test(await lab.ok("manager", "service", "ps", "ledger")));
+  await open("/nodes/manager");
+  await click("Activate …");
+  await page.getByRole("dialog").getByText("Planning the change").waitFor({ state: "detached" });
+  assert.match(await page.getByRole("dialog").innerText(), /ledger\.1 starts on manager/);
+  await apply(page.getByRole("dialog"));
+  await row(/^ledger\.1 running/).waitFor();
+});
+
 test("the Volumes page marks the current copy and tombstones, and deletes and restores old copies", async () => {
   await open("/volumes?q=books");
   await row(/^books manager ledger current data of ledger\.1/).waitFor();
@@ -330,6 +342,8 @@ test("the Volumes page marks the current copy and tombstones, and deletes and re
   const copyOn = (node: string) =>
     page.getByRole("region", { name: "Old copies" }).getByRole("row", { name: `books ${node} ledger.1` });
   await copyOn("worker-2").waitFor();
+  await click("Measure sizes");
+  await page.getByText(/^Sizes were measured at/).waitFor();
   for (const width of [360, 1280]) {
     await page.setViewportSize({ width, height: 800 });
     assert.deepEqual(await accessibilityViolations(page), [], `${width} px`);
@@ -344,7 +358,14 @@ test("the Volumes page marks the current copy and tombstones, and deletes and re
     await copyOn(node).waitFor({ state: "detached" });
   }
   await page.getByText("The old copy of books on worker-1 is now current.").waitFor();
-  await row(/^books worker-1 ledger current data of ledger\.1/).waitFor();
+  await row(/^books worker-1 ledger current data of ledger\.1 [1-9]/).waitFor();
+  await copyOn("manager").waitFor();
+  await row(/^books manager tombstone/)
+    .getByRole("button", { name: "Remove" })
+    .click();
+  await page.getByLabel("Type books to confirm").fill("books");
+  await page.getByRole("dialog").getByRole("button", { name: "Remove" }).click();
+  await row(/^books manager tombstone/).waitFor({ state: "detached" });
   await copyOn("manager").waitFor();
   const log = await lab.ok("worker-1", "run", "--rm", "-v", "books:/data", "skein/box", "cat", "/data/log");
   assert.equal(log, "start\nstart", "the starts on the other two nodes are not in this copy");

@@ -161,7 +161,7 @@ test("an edit changes one field, a rollback undoes it, and a failing service sho
   await done.getByText("TaskTemplate.ContainerSpec.Env").waitFor();
 });
 
-test("a trace between two tasks shows both directions", async () => {
+test("a trace between two tasks shows where the probe or its reply is lost", async () => {
   await page.goto(at(changing, "/networks?service=pets"));
   await page.getByRole("button", { name: "pets", exact: true }).waitFor();
   const choose = async (side: string, host: string) => {
@@ -173,24 +173,83 @@ test("a trace between two tasks shows both directions", async () => {
   };
   await choose("From", "worker-1");
   await choose("To", "worker-2");
-  await page.getByRole("button", { name: "Trace both directions" }).click();
-  await eventually("both directions are shown", async () => (await page.getByText("No faults found.").count()) === 2);
+  await page.getByRole("button", { name: "Trace", exact: true }).click();
+  await page.getByText("No faults found.").waitFor();
   assert.doesNotMatch(await page.getByRole("status").last().innerText(), /\b[a-z0-9]{25}\b/, "names, not IDs");
   await page.getByLabel("Port", { exact: true }).fill("1");
-  await page.getByRole("button", { name: "Trace both directions" }).click();
+  await page.getByRole("button", { name: "Trace", exact: true }).click();
   await page.getByText(/The path is broken\. pets\.\d+ on worker-2 listens on port \d+, not on 1\/tcp/).waitFor();
   using host = openNetNs(lab.host("worker-2").netnsPath);
   using _ = filterIn(host, "output", "udp dport 4789 drop");
-  await page.getByRole("button", { name: "Trace both directions" }).click();
+  await page.getByRole("button", { name: "Trace", exact: true }).click();
   await page.locator(".hops code", { hasText: "udp dport 4789 drop" }).first().waitFor();
   assert.doesNotMatch(await page.getByRole("status").last().innerText(), /`/);
+});
+
+test("a trace from a service that admits no callers judges the reply, and finds no fault", async () => {
+  const policy = ["--label", "skein.policy.from=none", "--network", "pets-net", "--constraint", "node.role==manager"];
+  await lab.ok("manager", "service", "create", "--detach", "--name", "caller", ...policy, "skein/hello");
+  await page.goto(at(changing, "/networks?service=caller"));
+  await page.getByLabel("To", { exact: true }).selectOption("pets");
+  const tasks = page.getByLabel("To: task");
+  await tasks.selectOption(await tasks.locator("option", { hasText: "worker-1" }).first().getAttribute("value"));
+  for (const port of ["80", ""]) {
+    await page.getByLabel("Port", { exact: true }).fill(port);
+    await page.getByRole("button", { name: /^Trace/ }).click();
+    await page.getByText(port ? /on port 80/ : /with a ping/).waitFor();
+    const result = await page.getByRole("status").last().innerText();
+    assert.match(result, /No faults found.*receives the reply/s);
+    assert.doesNotMatch(result, /broken|refuses/);
+  }
+  await page.goto("about:blank");
+  await lab.ok("manager", "service", "rm", "caller");
+});
+
+test("a misspelled key is refused, a change by the CLI names its field, and a search ignores colours", async () => {
+  const script = String.raw`printf 'disk \033[31mfull\033[0m\n'; exec sleep 1000`;
+  await lab.ok("manager", "service", "create", "--detach", "--name", "tint", "skein/box", "sh", "-c", script);
+  await page.goto(at(changing, "/logs?search=disk+full"));
+  await page.getByRole("log").getByText("disk full").waitFor();
+  await page.goto(at(changing, "/services/tint"));
+  await page.getByRole("button", { name: "Edit …" }).click();
+  await page.getByRole("button", { name: "Edit as JSON" }).click();
+  const json = page.getByLabel("Specification");
+  await json.fill((await json.inputValue()).replace('"Args"', '"Arsg"'));
+  browser.expectFailures(/plan 400/);
+  await page.getByRole("button", { name: "Preview changes" }).click();
+  await page.getByText("unknown field TaskTemplate.ContainerSpec.Arsg").waitFor();
+  await page.goto(at(changing, "/events?q=tint"));
+  await lab.ok("manager", "service", "update", "--detach", "--env-add", "A=1", "tint");
+  await page.getByText("changed env", { exact: true }).waitFor();
+  await lab.ok("manager", "service", "rm", "tint");
+});
+
+test("the removal of a stack or a network first names what else uses it", async () => {
+  const stack = "--label=com.docker.stack.namespace=shared";
+  await lab.ok("manager", "network", "create", "--driver", "overlay", "--attachable", stack, "shared_net");
+  const idle = ["service", "create", "--detach", "--replicas=0", "--network=shared_net"];
+  await lab.ok("manager", ...idle, stack, "--name=shared_web", "skein/hello");
+  await lab.ok("manager", ...idle, "--name=guest", "skein/hello");
+  await lab.ok("worker-1", "run", "--detach", "--name=tool", "--network=shared_net", "skein/hello");
+  for (const [path, users] of [
+    ["/stacks/shared", "service guest, container tool on worker-1"],
+    ["/networks/shared_net", "container tool on worker-1"],
+  ] as const) {
+    await page.goto(at(changing, path));
+    await page.getByRole("button", { name: "Remove …" }).click();
+    await page.getByText(new RegExp(`The network shared_net is used by .*${users}`)).waitFor();
+    assert.ok(await page.getByRole("dialog").getByRole("button", { name: "Remove" }).isDisabled());
+  }
+  await page.goto("about:blank");
+  await lab.ok("worker-1", "rm", "--force", "tool");
+  await lab.ok("manager", "service", "rm", "guest", "shared_web");
 });
 
 test("a trace selects a service's only task, and does not take isolation for a mistake", async () => {
   await lab.ok("manager", "service", "create", "--detach", "--name", "vault", "skein/hello");
   await page.goto(at(changing, "/networks?service=talker"));
   await page.getByLabel("To", { exact: true }).selectOption("vault");
-  await page.getByRole("button", { name: "Trace both directions" }).click();
+  await page.getByRole("button", { name: "Trace", exact: true }).click();
   assert.match(
     await page.locator("p", { hasText: "The path is broken." }).innerText(),
     /vault\.1 is on no network .*, but talker\.1 is on network pets-net; if they are meant to communicate, run/,
@@ -275,7 +334,7 @@ test("scrolling up in the logs stops following, even if a line arrives at that m
   await tab.close();
 });
 
-test("a terminal in a container of another node survives a reload", async () => {
+test("a terminal in a container of another node survives a reload, and closing it hangs up", async () => {
   await page.goto(at(changing, "/services/talker"));
   await page
     .getByRole("button", { name: /Terminal/ })
@@ -291,7 +350,17 @@ test("a terminal in a container of another node survives a reload", async () => 
   await screen.getByText("at-42").first().waitFor();
   const focus = await page.evaluate<string>("document.activeElement.tagName");
   assert.notEqual(focus, "IFRAME", "the page's keys do not go to a shell after a reload");
+  const sleeps = async () =>
+    (await lab.ok("manager", "top", "talker.1"))
+      .match(/(?<=sleep )777\d/g)
+      ?.sort()
+      .join();
+  await page.locator("iframe").click();
+  await page.keyboard.type("nohup sleep 7771 >/dev/null & sleep 7772 & sleep 7773\n");
+  await eventually("all three run", async () => (await sleeps()) === "7771,7772,7773");
   await page.getByRole("button", { name: /^Close talker/ }).click();
+  await eventually("only the one with nohup is left", async () => (await sleeps()) === "7771");
+  assert.doesNotMatch(await lab.ok("manager", "top", "talker.1"), /\s(?:ba)?sh\s*$/m, "the shell has ended");
   await page.goto(at(changing, "/events"));
   await page.getByText("container talker.1 terminal by").first().waitFor();
 });

@@ -117,8 +117,8 @@ for (const [side, name, host] of [
   await option.waitFor({ state: "attached" });
   await tasks.selectOption((await option.getAttribute("value")) ?? "");
 }
-await page.getByRole("button", { name: "Trace both directions" }).click();
-await page.getByText("Return: from").waitFor();
+await page.getByRole("button", { name: "Trace", exact: true }).click();
+await page.getByText(", and the reply").waitFor();
 await page
   .getByTitle("New connections per second")
   .getByText(/[1-9].*\/s$/)

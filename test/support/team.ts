@@ -16,7 +16,7 @@ const files = join(import.meta.dirname, "../../dist/console");
  * The local account `vera` is a viewer and `anna` an admin. At the provider, `dora` is an operator and `nobody` has no
  * role.
  */
-export async function teamFor(socket: string) {
+export async function teamFor(socket: string, idleHours = 12) {
   const dir = mkdtempSync(join(tmpdir(), "skein-team-"));
   const parts = new AsyncDisposableStack();
   parts.defer(() => rmSync(dir, { recursive: true, force: true }));
@@ -39,8 +39,10 @@ export async function teamFor(socket: string) {
   writeFileSync(users, JSON.stringify(settings));
   const target = { kind: "unix", path: socket } as const;
   const log = (text: string) => void process.stderr.write(`team's console: ${text}\n`);
-  const { origin } = parts.use(await startTeamConsole({ target, files, host: "127.0.0.1", port, tls, users, log }));
-  return { origin, [Symbol.asyncDispose]: () => parts.disposeAsync() };
+  const { origin } = parts.use(
+    await startTeamConsole({ target, files, host: "127.0.0.1", port, tls, users, log, idleHours }),
+  );
+  return { origin, users, [Symbol.asyncDispose]: () => parts.disposeAsync() };
 }
 
 /** The provider needs the redirect URI, and so the port, before the console listens. */

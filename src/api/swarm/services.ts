@@ -4,6 +4,7 @@
 import { create } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpec_PullOptionsSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { strict } from "../../base/go-json.ts";
 import { forbidden, invalid } from "../../base/errors.ts";
 import { randomName } from "../../engine/containers/config/names.ts";
 import { inheritCredentials } from "../../engine/swarm/images/credentials.ts";
@@ -107,7 +108,9 @@ function pinWarnings(request: ApiRequest, image: string): string[] {
 }
 
 export async function readSpec(api: SwarmApi, control: ControlApi, request: ApiRequest, updated?: string) {
-  const body = specForApiVersion(await request.json(serviceSpec), request);
+  // `strict` is for a spec that a person has written, in which a field that Docker would ignore is a mistake.
+  const isStrict = request.query.bool("strict");
+  const body = specForApiVersion(await request.json(isStrict ? strict(serviceSpec) : serviceSpec), request);
   if (updated !== undefined) body.Name ||= findService(control, updated).spec?.annotations?.name ?? "";
   if (body.Name === "") {
     const taken = new Set(control.services().map((service) => service.spec?.annotations?.name));

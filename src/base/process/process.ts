@@ -123,3 +123,16 @@ export function startDetached(command: readonly string[], logFile: string, optio
   if (!ref) throw new SkeinError("internal", `failed to start ${command[0]}; see ${logFile}`);
   return ref;
 }
+
+/** Sends the signals to those of `pids` that are in the same session as `shell`, if that has a terminal. */
+export function signalSession(pids: readonly number[], shell: number, signals: readonly NodeJS.Signals[]): void {
+  const [session, terminal = "0"] = statFields(shell)?.slice(3) ?? [];
+  if (terminal === "0") return;
+  for (const pid of pids.filter((member) => statFields(member)?.[3] === session)) {
+    try {
+      for (const signal of signals) process.kill(pid, signal);
+    } catch {
+      // It has exited meanwhile.
+    }
+  }
+}

@@ -51,8 +51,14 @@ export function teamAuthenticator({
   log,
   origin,
   users,
-}: TeamAuthenticatorOptions): Authenticator {
+}: TeamAuthenticatorOptions): Authenticator & Disposable {
   const sessions = new SessionStore(clock, idleHours);
+  const stopWatching = users.watch((file) => sessions.review((identity) => roleIn(file, identity)));
+  const userOf = (request: IncomingMessage) => {
+    users.reload();
+    const user = sessions.find(cookieIn(request, SESSION));
+    return user && { ...user, from: fromOf(request) };
+  };
   const passwords = new PasswordCheck();
   const rateLimiter = new LoginRateLimiter(clock);
   const oidc = new Oidc(origin + CALLBACK_PATH, clock);
@@ -66,7 +72,9 @@ export function teamAuthenticator({
     log(`${identity.name} from ${fromOf(request)} ${role ? `signed in with role ${role}` : "has no role"}`);
     if (!role)
       throw forbidden(`${identity.name} has no role; an administrator must assign one in the console's users file`);
-    return cookie(SESSION, sessions.open(identity), "Strict");
+    // The new cookie replaces the browser's previous one.
+    sessions.end(cookieIn(request, SESSION));
+    return cookie(SESSION, sessions.open(identity, role), "Strict");
   }
 
   const textIn = (body: unknown, name: string): string => {
@@ -83,12 +91,11 @@ export function teamAuthenticator({
   return {
     routes: [
       openRoute("GET", "/session", ({ request }) => {
-        const identity = sessions.find(cookieIn(request, SESSION), false);
         const { oidc: provider, users: known } = users.file;
         const why = failures.get(cookieIn(request, TICKET));
         return pageJson({
           by: "team",
-          isIn: identity !== undefined && roleIn(users.file, identity) !== undefined,
+          isIn: userOf(request) !== undefined,
           hasPasswords: Object.values(known).some(({ password }) => password !== undefined),
           ...(provider && { provider: provider.name ?? new URL(provider.issuer).host }),
           ...(why && { why }),
@@ -138,10 +145,10 @@ export function teamAuthenticator({
         }
       }),
     ],
-    userOf: (request, token) => {
-      const identity = sessions.find(cookieIn(request, SESSION), token === undefined);
-      const role = identity && roleIn(users.file, identity);
-      return role && { name: identity.name, from: fromOf(request), role };
+    userOf,
+    [Symbol.dispose]() {
+      stopWatching();
+      sessions[Symbol.dispose]();
     },
     roleError: ({ name, role }, needed: Role) => `${name} has the role ${role}, but this action requires ${needed}`,
   };

@@ -1,6 +1,8 @@
 /** The session store. It holds only hashes of the keys, in memory, so a restart signs out all users. */
-import { createHash, randomBytes } from "node:crypto";
+import { createHash, randomBytes, randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
 import type { Clock } from "../../base/time/clock.ts";
+import { ROLE_CHANGED, type Role, type SignedInUser } from "../roles.ts";
 import type { TeamIdentity } from "./users.ts";
 
 const HOUR_MS = 3_600_000;
@@ -9,15 +11,31 @@ const MAX_LIFETIME_MS = 7 * 24 * HOUR_MS;
 const MAX_SESSIONS = 10_000;
 const MAX_SESSIONS_PER_USER = 500;
 
+/** What a session may do, until it ends or its role changes. */
+interface Grant {
+  readonly id: string;
+  readonly role: Role;
+  readonly end: AbortController;
+}
+
 interface Session {
   readonly identity: TeamIdentity;
   readonly began: number;
   used: number;
+  grant: Grant;
+  cancelTimer: () => void;
 }
 
 const hashOf = (key: string) => createHash("sha256").update(key).digest("base64url");
 
-export class SessionStore {
+function grantOf(role: Role): Grant {
+  const end = new AbortController();
+  // Each tab and each terminal listens.
+  setMaxListeners(0, end.signal);
+  return { id: randomUUID(), role, end };
+}
+
+export class SessionStore implements Disposable {
   readonly #clock: Clock;
   readonly #idleMs: number;
   readonly #sessions = new Map<string, Session>();
@@ -27,38 +45,60 @@ export class SessionStore {
     this.#idleMs = idleHours * HOUR_MS;
   }
 
-  open(identity: TeamIdentity): string {
+  open(identity: TeamIdentity, role: Role): string {
     const key = randomBytes(32).toString("base64url");
     const now = this.#clock.steady();
-    for (const [known, session] of this.#sessions) if (this.#isExpired(session, now)) this.#sessions.delete(known);
-    const own = [...this.#sessions].filter(([, session]) => session.identity.name === identity.name);
-    for (const [hash] of own.slice(0, 1 - MAX_SESSIONS_PER_USER)) this.#sessions.delete(hash);
+    const ofUser = [...this.#sessions].filter(([, session]) => session.identity.name === identity.name);
+    for (const [hash] of ofUser.slice(0, 1 - MAX_SESSIONS_PER_USER)) this.#end(hash);
     const [oldest] = this.#sessions.keys();
-    if (oldest !== undefined && this.#sessions.size >= MAX_SESSIONS) this.#sessions.delete(oldest);
-    this.#sessions.set(hashOf(key), { identity, began: now, used: now });
+    if (oldest !== undefined && this.#sessions.size >= MAX_SESSIONS) this.#end(oldest);
+    const session = { identity, began: now, used: now, grant: grantOf(role), cancelTimer: () => {} };
+    this.#sessions.set(hashOf(key), session);
+    this.#expire(hashOf(key), session);
     return key;
   }
 
-  /** Looks up a session. `isUse` resets the idle timeout; it is false for the periodic checks of an open page. */
-  find(key: string, isUse: boolean): TeamIdentity | undefined {
-    if (key === "") return undefined;
-    const hash = hashOf(key);
-    const session = this.#sessions.get(hash);
+  find(key: string): Omit<SignedInUser, "from"> | undefined {
+    const session = this.#sessions.get(hashOf(key));
     if (!session) return undefined;
-    const now = this.#clock.steady();
-    if (this.#isExpired(session, now)) {
-      this.#sessions.delete(hash);
-      return undefined;
+    const { id, role, end } = session.grant;
+    const noteActivity = () => {
+      session.used = this.#clock.steady();
+    };
+    return { name: session.identity.name, role, sessionId: id, ended: end.signal, noteActivity };
+  }
+
+  /** Applies new roles, and ends the sessions that are left without one. */
+  review(roleOf: (identity: TeamIdentity) => Role | undefined): void {
+    for (const [hash, session] of this.#sessions) {
+      const role = roleOf(session.identity);
+      if (!role) this.#end(hash);
+      else if (role !== session.grant.role) {
+        session.grant.end.abort(ROLE_CHANGED);
+        session.grant = grantOf(role);
+      }
     }
-    if (isUse) session.used = now;
-    return session.identity;
   }
 
   end(key: string): void {
-    this.#sessions.delete(hashOf(key));
+    this.#end(hashOf(key));
   }
 
-  #isExpired({ began, used }: Session, now: number): boolean {
-    return now - used >= this.#idleMs || now - began >= MAX_LIFETIME_MS;
+  #end(hash: string): void {
+    const session = this.#sessions.get(hash);
+    this.#sessions.delete(hash);
+    session?.cancelTimer();
+    session?.grant.end.abort();
+  }
+
+  /** Ends the session if its time is up, and otherwise checks again when it may be. */
+  #expire(hash: string, session: Session): void {
+    const left = Math.min(session.used + this.#idleMs, session.began + MAX_LIFETIME_MS) - this.#clock.steady();
+    if (left <= 0) this.#end(hash);
+    else session.cancelTimer = this.#clock.after(left, () => this.#expire(hash, session));
+  }
+
+  [Symbol.dispose](): void {
+    for (const session of this.#sessions.values()) session.cancelTimer();
   }
 }

@@ -71,6 +71,7 @@ export async function startTeamConsole(options: TeamOptions): Promise<TeamConsol
     origin,
     async [Symbol.asyncDispose]() {
       stop();
+      gate[Symbol.dispose]();
       await running[Symbol.asyncDispose]();
     },
   };

@@ -2,7 +2,7 @@
  * The users file: a YAML file that assigns roles to users and groups. It is reloaded when it changes, so removing a
  * user ends that user's sessions.
  */
-import { readFileSync, statSync } from "node:fs";
+import { readFileSync, statSync, unwatchFile, watchFile } from "node:fs";
 import { parse } from "yaml";
 import { z } from "zod";
 import { invalid, messageOf } from "../../base/errors.ts";
@@ -21,10 +21,13 @@ const hash = z.string().refine((text) => parseHash(text) !== undefined, {
   message: "expected a hash from skein console password",
 });
 
+/** In YAML, a key whose last entry was deleted is null. */
+const entries = <T extends z.ZodType>(entry: T) => z.preprocess((map) => map ?? {}, z.record(z.string().min(1), entry));
+
 const usersFile = z.strictObject({
-  users: z.record(z.string().min(1), z.strictObject({ role, password: hash.optional() })).default({}),
+  users: entries(z.strictObject({ role, password: hash.optional() })),
   /** Roles by the identity provider's group names. */
-  groups: z.record(z.string().min(1), role).default({}),
+  groups: entries(role),
   oidc: z
     .strictObject({
       issuer: z.url({ protocol: /^https?$/ }),
@@ -44,7 +47,8 @@ const usersFile = z.strictObject({
 export type UsersFile = z.infer<typeof usersFile>;
 export type OidcSettings = NonNullable<UsersFile["oidc"]>;
 
-export function parseUsers(text: string, path: string): UsersFile {
+/** A reloaded file may have no user left, but must not be empty, as it is while it is being written. */
+export function parseUsers(text: string, path: string, isReload = false): UsersFile {
   let value: unknown;
   try {
     value = parse(text);
@@ -57,7 +61,7 @@ export function parseUsers(text: string, path: string): UsersFile {
     throw invalid(`${path}: ${first?.path.join(".") || "the file"}: ${first?.message}`);
   }
   const locals = Object.values(data.users).filter(({ password }) => password !== undefined);
-  if (!data.oidc && locals.length === 0)
+  if (!data.oidc && locals.length === 0 && !(isReload && value))
     throw invalid(`${path}: no user can sign in, because the file has neither oidc nor passwords`);
   return data;
 }
@@ -94,12 +98,15 @@ export function roleIn({ groups, oidc, users }: UsersFile, identity: TeamIdentit
   return [...named, ...grouped].sort((a, b) => roles.indexOf(b) - roles.indexOf(a))[0];
 }
 
+const WATCH_INTERVAL_MS = 250;
+
 /** The current users file. If a reload fails, the error is logged and the previous version stays in effect. */
 export class Users {
   readonly #path: string;
   readonly #warn: (text: string) => void;
   #file: UsersFile;
   #seen = "";
+  #onChange = (_file: UsersFile) => {};
 
   constructor(path: string, warn: (text: string) => void) {
     this.#path = path;
@@ -114,16 +121,31 @@ export class Users {
   }
 
   get file(): UsersFile {
+    this.reload();
+    return this.#file;
+  }
+
+  /** Calls the listener with each new version, until the returned function is called. */
+  watch(listener: (file: UsersFile) => void): () => void {
+    this.#onChange = listener;
+    const reload = () => this.reload();
+    // Unlike `fs.watch`, this follows a file that an editor replaces.
+    watchFile(this.#path, { interval: WATCH_INTERVAL_MS, persistent: false }, reload);
+    return () => unwatchFile(this.#path, reload);
+  }
+
+  /** Reads the file if it has changed. */
+  reload(): void {
     try {
       const stamp = this.#stamp();
-      if (stamp === this.#seen) return this.#file;
+      if (stamp === this.#seen) return;
       this.#seen = stamp;
-      this.#file = parseUsers(readFileSync(this.#path, "utf8"), this.#path);
+      this.#file = parseUsers(readFileSync(this.#path, "utf8"), this.#path, true);
+      this.#onChange(this.#file);
     } catch (error) {
       const why = messageOf(error);
       if (this.#seen !== why) this.#warn(`failed to reload the users file; using the previous version: ${why}`);
       this.#seen = why;
     }
-    return this.#file;
   }
 }

@@ -147,8 +147,8 @@ export function createContainers(
       const refusal = claimExec(exec, options);
       if (refusal) return refusal;
       if (exec.config.Tty) exec.size = terminalSizeOf(options.consoleSize ?? exec.config.ConsoleSize) ?? exec.size;
-      const { detach, tty, detachKeys = "" } = options;
-      if (!detach) return execSession(ctx, container, exec, { tty, detachKeys });
+      const { detach, tty, detachKeys = "", hangsUp = false } = options;
+      if (!detach) return execSession(ctx, container, exec, { tty, detachKeys, hangsUp });
       await launchDetached(ctx, container, exec);
       return { tty, run: async () => {} };
     },

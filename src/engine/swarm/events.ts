@@ -9,7 +9,7 @@ import {
   VolumeMove_Kind,
   VolumeMove_Phase,
 } from "#proto/docker/swarmkit/objects_pb.js";
-import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
+import { type ContainerSpec, NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { stays } from "../../swarm/manager/data/pins/pinned.ts";
 import { liftedPolicy } from "../../swarm/policy/warnings.ts";
@@ -42,16 +42,56 @@ const replicasOf = (service: Service): string => {
 const enumName = (names: Record<string, string | number>, value: number | undefined) =>
   String(names[value ?? 0] ?? "").toLowerCase();
 
+/** The settings of a service that have no attributes of their own, by the names that an event gives them. */
+function fieldsOf({ spec }: Service): Record<string, unknown> {
+  const { annotations, task, mode, update, rollback, ...rest } = spec ?? {};
+  const { runtime, forceUpdate, restart, ...ofTask } = task ?? {};
+  const { image, pullOptions, labels, ...ofContainer } =
+    runtime?.case === "container" ? runtime.value : ({} as Partial<ContainerSpec>);
+  return {
+    ...rest,
+    ...ofTask,
+    ...ofContainer,
+    labels: annotations?.labels,
+    containerLabels: labels,
+    updatePolicy: update,
+    rollbackPolicy: rollback,
+    restartPolicy: restart,
+    forcedRestarts: forceUpdate,
+    mode: mode?.case === "replicated" ? undefined : mode,
+  };
+}
+
+/** Clients differ in whether they leave out an empty structure. */
+const isUnset = (value: unknown): boolean =>
+  typeof value === "object" && value !== null
+    ? Object.entries(value).every(([key, item]) => key === "$typeName" || (!Array.isArray(value) && isUnset(item)))
+    : !value;
+
+/** The attribute that names the changed settings. Their values may be secret. */
+function changedFields(before: Record<string, unknown>, after: Record<string, unknown>): Attributes {
+  const names = Object.keys({ ...before, ...after }).filter(
+    (name) => !isDeepStrictEqual(before[name], after[name]) && !(isUnset(before[name]) && isUnset(after[name])),
+  );
+  return names.length > 0
+    ? { changed: names.join(", ").replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`) }
+    : {};
+}
+
 function serviceAttributes(service: Service, old: Service | undefined): Attributes {
   return {
     name: service.spec?.annotations?.name ?? "",
     ...pair("image", old && imageOf(old), imageOf(service)),
     ...pair("replicas", old && replicasOf(old), replicasOf(service)),
-    ...pair(
-      "updatestate",
-      old && enumName(UpdateStatus_UpdateState, old.updateStatus?.state),
-      enumName(UpdateStatus_UpdateState, service.updateStatus?.state),
-    ),
+    ...(service.updateStatus &&
+      pair(
+        "updatestate",
+        old && enumName(UpdateStatus_UpdateState, old.updateStatus?.state),
+        enumName(UpdateStatus_UpdateState, service.updateStatus.state),
+      )),
+    ...(old &&
+      old.specVersion?.index !== service.specVersion?.index &&
+      changedFields(fieldsOf(old), fieldsOf(service))),
   };
 }
 
@@ -70,6 +110,7 @@ function nodeAttributes(node: Node, old: Node | undefined): Attributes {
       enumName(NodeStatus_State, node.status?.state),
     ),
     ...pair("leader", old && String(old.managerStatus?.leader ?? false), String(node.managerStatus?.leader ?? false)),
+    ...(old && changedFields({ labels: old.spec?.annotations?.labels }, { labels: node.spec?.annotations?.labels })),
   };
 }
 

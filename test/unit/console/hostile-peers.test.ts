@@ -39,7 +39,14 @@ function openTab(t: TestContext, path: string) {
   };
   const socket = Object.assign(events, { send, bufferedAmount: 0, terminate: t.mock.fn() });
   const clock = new VirtualClock(0);
-  serveTab(socket as never, { target: { kind: "unix", path }, clock, personOf: () => ({ role: "viewer" }) } as never);
+  serveTab(
+    socket as never,
+    {
+      target: { kind: "unix", path },
+      clock,
+      personOf: () => ({ role: "viewer", ended: new AbortController().signal }),
+    } as never,
+  );
   t.after(() => socket.emit("close"));
   socket.emit("message", '{"many":true}');
   return { socket, sent, clock };
@@ -129,11 +136,11 @@ test("signing in does not forgive guesses at another user's password", () => {
 
 test("a user's sign-ins end only that user's sessions", () => {
   const sessions = new SessionStore(new VirtualClock(0), 12);
-  const admin = sessions.open({ by: "password", name: "admin", hash: "" });
-  const keys = Array.from({ length: 600 }, () => sessions.open({ by: "password", name: "viewer", hash: "" }));
+  const admin = sessions.open({ by: "password", name: "admin", hash: "" }, "viewer");
+  const keys = Array.from({ length: 600 }, () => sessions.open({ by: "password", name: "viewer", hash: "" }, "viewer"));
   assert.deepEqual(
-    keys.filter((key) => sessions.find(key, false)),
+    keys.filter((key) => sessions.find(key)),
     keys.slice(-500),
   );
-  assert.ok(sessions.find(admin, false));
+  assert.ok(sessions.find(admin));
 });

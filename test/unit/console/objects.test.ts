@@ -54,6 +54,7 @@ const documents: Readonly<Record<string, unknown>> = {
   "/secrets": [secret("new"), secret("old")],
   "/secrets/old": secret("old"),
   "/configs": [],
+  "/tasks": [],
   "/skein/v1/rebalance": { moves: [{ task: "web.1", to: "here" }] },
   "/configs/old": secret("old"),
   "/networks": [
@@ -201,7 +202,10 @@ test("a node's devices are listed", async () => {
 
 test("removing a stack waits for its network, continues after a failure and reports it", async () => {
   refusals = { "/networks/n1": ["network n1 is in use by task t"], "/secrets/new": ["in use by another service"] };
-  await assert.rejects(request("/api/stacks/shop/remove", {}), /failed to remove name-new: in use by another service$/);
+  await assert.rejects(
+    request("/api/stacks/shop/remove", {}),
+    /failed to remove name-new: in use by another service; removed shop_db, name-old, shop_net$/,
+  );
   const removed = ["services/db", "secrets/new", "secrets/old", "networks/n1", "networks/n1"];
   assert.deepEqual(
     writes,
@@ -254,7 +258,7 @@ test("input that arrives while a terminal's shell is starting reaches it in orde
   const channels = new Channels({
     target,
     clock: systemClock,
-    person: user,
+    person: { ...user, sessionId: "s", ended: new AbortController().signal, noteActivity() {} },
     terminals,
     check: () => {},
     send: () => {},

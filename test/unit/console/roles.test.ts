@@ -103,7 +103,16 @@ before(async () => {
       roleError: () => "refused",
       userOf({ headers }, token = headers.authorization) {
         const role = roles.find((name) => name === token);
-        return role && { name: role, from: "", role };
+        return (
+          role && {
+            name: role,
+            from: "",
+            role,
+            sessionId: role,
+            ended: new AbortController().signal,
+            noteActivity() {},
+          }
+        );
       },
     },
   });

@@ -1,9 +1,11 @@
 /** The readable form of a spec, its differences, and the form fields that edit it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import fc from "fast-check";
 import { at, put } from "../../../console/edits.ts";
-import { changeOf, recentChanges } from "../../../console/event-format.ts";
-import { parseLabels, specFrom } from "../../../console/form.ts";
+import { recentChanges } from "../../../console/event-format.ts";
+import { changeOf } from "../../../src/console/event-text.ts";
+import { fields, parseLabels, specFrom } from "../../../console/form.ts";
 import { splitReason } from "../../../console/format.ts";
 import { explainLabel } from "../../../console/label-help.ts";
 import { changesBetween, factsOf } from "../../../console/spec-facts.ts";
@@ -139,7 +141,26 @@ test("the form edits mounts, labels, networks and secrets, and keeps what a line
   }
   assert.throws(() => specFrom(spec, { mounts: "other:/data:ro" }), /has options/);
   assert.throws(() => parseLabels("=x"), /invalid label/);
-  assert.throws(() => specFrom(put(spec, [...container, "Env"], ["PEM=a\nb"]), { env: "X=1" }), /several lines/);
+  assert.throws(() => specFrom(spec, { env: "=x" }), /invalid variable/);
+  const typed = specFrom(spec, { env: `A="b c"\nD='e'\nF="1\\n2"\nG=h"i\nJ`, args: '--save\n""\n"C:\\dir"' });
+  assert.deepEqual(at(typed, ...container, "Env"), ["A=b c", "D=e", "F=1\n2", 'G=h"i', "J"]);
+  assert.deepEqual(at(typed, ...container, "Args"), ["--save", "", "C:\\dir"]);
+});
+
+test("any text survives the form when a neighbouring line is added, and when it is copied to another service", () => {
+  const container = ["TaskTemplate", "ContainerSpec"];
+  const text = fc.string({ unit: fc.constantFrom(..." \t\r\n\"'\\=#a\u00a0\u2028é😀"), maxLength: 6 });
+  const textOf = (name: string, spec: unknown) => fields.find((field) => field.name === name)?.read(spec) ?? "";
+  const check = (Args: string[], values: string[], Labels: Record<string, string>) => {
+    const Env = values.map((value) => `A=${value}`);
+    const spec = { Labels, TaskTemplate: { ContainerSpec: { Args, Env } } };
+    const typed = Object.fromEntries(["args", "env", "labels"].map((name) => [name, `${textOf(name, spec)}\nz=1`]));
+    assert.doesNotMatch(Object.values(typed).join(), /\r/, "a text area would change it");
+    assert.deepEqual(at(specFrom(spec, typed), "Labels"), { ...Labels, z: "1" });
+    for (const after of [specFrom(spec, typed), specFrom({}, { ...typed, labels: "" })])
+      assert.deepEqual(at(after, ...container), { Args: [...Args, "z=1"], Env: [...Env, "z=1"] });
+  };
+  fc.assert(fc.property(fc.array(text), fc.array(text), fc.dictionary(text, text), check), { seed: 1, numRuns: 300 });
 });
 
 test("quoted log lines are separated from a failure's message", () => {

@@ -1,6 +1,7 @@
 /** Tests the team console's sign-in, roles and session expiry against a real OpenID provider. */
 import assert from "node:assert/strict";
 import { createHook } from "node:async_hooks";
+import { once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import { request } from "node:https";
@@ -293,38 +294,68 @@ test("a wrong password is indistinguishable from a wrong name; ten failures bloc
   await signIn("admin");
 });
 
-test("sessions end on idle timeout, maximum age and removal of the user, which also closes open tabs", async () => {
-  const status = async (cookie: string) => (await fetchPath("/api/about", { headers: { cookie } })).status;
+/** Opens a tab's WebSocket. `closed` resolves with its close code. */
+async function openTab(cookie: string) {
+  const options = { origin: team.origin, headers: { cookie }, rejectUnauthorized: false };
+  const tab = new WebSocket(`${team.origin.replace("https", "wss")}/live`, options);
+  await once(tab, "open");
+  const closed = once(tab, "close").then(([code]) => code);
+  const reply = async (message: object) => {
+    tab.send(JSON.stringify(message));
+    return String((await once(tab, "message"))[0]);
+  };
+  await reply({ session: "", about: true });
+  const act = async () => {
+    tab.send(JSON.stringify({ active: true }));
+    await reply({ channel: "unknown", open: "" });
+  };
+  return { closed, reply, act };
+}
+
+const statusWith = async (cookie: string) => (await fetchPath("/api/about", { headers: { cookie } })).status;
+
+test("only the user's actions renew a session, up to seven days; its end closes its tabs", async () => {
   const hour = 3_600_000;
-  const cookie = await signIn("viewer");
+  const busy = await signIn("viewer");
+  const busyTab = await openTab(busy);
+  const idle = await signIn("viewer");
+  const idleTab = await openTab(idle);
   for (let n = 0; n < 15; n++) {
     clock.advance(11 * hour);
-    assert.equal(await status(cookie), 200, "use renews it");
+    await busyTab.act();
+    assert.deepEqual([await statusWith(busy), await statusWith(idle)], [200, n === 0 ? 200 : 401]);
   }
-  clock.advance(11 * hour);
-  assert.equal(await status(cookie), 401, "a session expires after seven days");
-  const idle = await signIn("viewer");
-  clock.advance(12 * hour);
-  assert.equal(await status(idle), 401);
+  assert.equal(await idleTab.closed, 4401);
+  clock.advance(3 * hour);
+  assert.equal(await busyTab.closed, 4401);
+  assert.equal(await statusWith(busy), 401);
+});
 
-  const removed = await signIn("operate");
-  const tab = new WebSocket(`${team.origin.replace("https", "wss")}/live`, {
-    origin: team.origin,
-    headers: { cookie: removed },
-    rejectUnauthorized: false,
-  });
-  await new Promise((resolve) => tab.once("open", resolve));
-  const closed = new Promise((resolve) => tab.once("close", resolve));
-  tab.send(JSON.stringify({ session: "" }));
-  tab.send(JSON.stringify({ channel: "t", open: "terminal", container: "c" }));
-  const refused = await new Promise((resolve) => tab.once("message", resolve));
-  assert.match(String(refused), /operate has the role operate, but this action requires admin/);
+test("signing out, a new role and the user's removal close tabs without any time passing", async () => {
+  const leaving = await signIn("logs");
+  const leavingTab = await openTab(leaving);
+  await fetchPath("/sign-out", { method: "POST", headers: { cookie: leaving }, body: {} });
+  assert.equal(await leavingTab.closed, 4401);
+
+  const cookie = await signIn("operate");
+  const tab = await openTab(cookie);
+  const refusal = await tab.reply({ channel: "t", open: "terminal", container: "c" });
+  assert.match(refusal, /operate has the role operate, but this action requires admin/);
+  writeUsers(roster().replace("role: operate", "role: viewer"));
+  assert.equal(await tab.closed, 4409);
+  const demoted = await openTab(cookie);
   writeUsers(roster().replace(/ {2}operate:.*\n/, ""));
-  assert.equal(await status(removed), 401);
-  clock.advance(10_000);
-  assert.equal(await closed, 4401);
-  writeUsers("users: { admin: { role: king } }");
-  await signIn("admin");
+  assert.equal(await demoted.closed, 4401);
+  writeUsers(roster());
+  assert.equal(await statusWith(cookie), 401, "the user is back, but the session is not");
+
+  const last = await signIn("admin");
+  for (const invalid of ["users: { admin: { role: king } }", ""]) {
+    writeUsers(invalid);
+    assert.equal(await statusWith(last), 200, "the previous file stays in effect");
+  }
+  writeUsers("users:\n");
+  assert.equal(await statusWith(last), 401, "the last user can be removed too");
   writeUsers(roster());
 });
 

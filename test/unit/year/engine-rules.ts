@@ -180,16 +180,18 @@ export const consoleSessions: AgingRule = ({ clock }) => {
   let opened: { day: number; busy: string; idle: string }[] = [];
   return {
     restart() {
+      sessions[Symbol.dispose]();
       ({ limiter, sessions } = start());
       opened = [];
     },
     live(today) {
-      const open = () => sessions.open({ by: "password", name: "ada", hash: "" });
+      const open = () => sessions.open({ by: "password", name: "ada", hash: "" }, "viewer");
       opened = [...opened.slice(-7), { day: today, busy: open(), idle: open() }];
       for (const { day, busy, idle } of opened) {
-        assert.equal(sessions.find(busy, true) !== undefined, today - day < 7);
-        if (today - day <= 1) assert.ok(sessions.find(idle, false));
-        else if (day % 2 === 0) assert.equal(sessions.find(idle, false), undefined);
+        sessions.find(busy)?.noteActivity();
+        assert.equal(sessions.find(busy) !== undefined, today - day < 7);
+        if (today - day <= 1) assert.ok(sessions.find(idle));
+        else if (day % 2 === 0) assert.equal(sessions.find(idle), undefined);
       }
       const from = `10.0.${today >> 8}.${today & 255}`;
       for (let n = 0; n < 10; n++) limiter.failed(from);

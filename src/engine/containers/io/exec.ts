@@ -2,6 +2,7 @@
 import { AsyncQueue } from "../../../base/async.ts";
 import { conflict, messageOf, notFound, SkeinError } from "../../../base/errors.ts";
 import { hexId } from "../../../base/id.ts";
+import { signalSession } from "../../../base/process/process.ts";
 import type { OutputChunk, StartedProcess } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
 import type { ExecConfig } from "../../request-schemas.ts";
@@ -141,7 +142,7 @@ export function execSession(
   ctx: EngineContext,
   container: Container,
   exec: Exec,
-  { tty, detachKeys }: { tty: boolean; detachKeys: string },
+  { tty, detachKeys, hangsUp }: { tty: boolean; detachKeys: string; hangsUp?: boolean },
 ): AttachSession {
   const keys = parseDetachKeys(detachKeys || exec.config.DetachKeys);
   return {
@@ -154,12 +155,29 @@ export function execSession(
         await io.write({ stream: "stdout", data: Buffer.from(`${messageOf(error)}\r\n`) });
         return;
       }
-      await streamExec(exec, process, io, keys);
+      try {
+        await streamExec(exec, process, io, keys, hangsUp);
+      } finally {
+        if (hangsUp && exec.process) await hangUp(ctx, container, process);
+      }
     },
   };
 }
 
-async function streamExec(exec: Exec, process: StartedProcess, io: AttachIo, keys: Buffer): Promise<void> {
+/** Closes the terminal and signals its whole session, because unlike bash, `sh` does not pass SIGHUP on to its jobs. */
+async function hangUp(ctx: EngineContext, container: Container, { pid, io }: StartedProcess): Promise<void> {
+  // The container may have stopped.
+  signalSession(await ctx.runtime.pids(container.id).catch(() => []), pid, ["SIGHUP", "SIGCONT"]);
+  await io.closeStdin().catch(() => {});
+}
+
+async function streamExec(
+  exec: Exec,
+  process: StartedProcess,
+  io: AttachIo,
+  keys: Buffer,
+  endsWithInput = false,
+): Promise<void> {
   const { config } = exec;
   const output = new AsyncQueue<OutputChunk>();
   const flow = new Backpressure(process.io);
@@ -179,6 +197,7 @@ async function streamExec(exec: Exec, process: StartedProcess, io: AttachIo, key
       // Keep a terminal open on end of input: the client has detached, and closing would hang up the process.
       inputEnded: () => {
         if (!config.Tty) void process.io.closeStdin().catch(() => {});
+        if (endsWithInput) output.end();
       },
       detachKeys: config.Tty && config.AttachStdin ? keys : undefined,
     });

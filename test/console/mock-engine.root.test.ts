@@ -1,0 +1,317 @@
+/** Browser tests of sessions, forms, logs, events and filters, against a mock engine. */
+import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
+import { after, afterEach, before, beforeEach, test } from "node:test";
+import type { Page } from "playwright-core";
+import { invalid, notFound, unavailable } from "../../src/base/errors.ts";
+import type { Console } from "../../src/console/single-user.ts";
+import type { NodeRow, ServiceRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
+import type { StoredEvent } from "../../src/engine/event-types.ts";
+import { Browser, consoleFor } from "../support/browser.ts";
+import { MockEngine } from "../support/mock-engine.ts";
+import { PASSWORD, teamFor } from "../support/team.ts";
+import { eventually } from "../support/wait.ts";
+
+const engine = new MockEngine();
+let browser: Browser;
+let server: Console;
+let page: Page;
+let team: Awaited<ReturnType<typeof teamFor>> | undefined;
+
+const NETWORK_ID = "n".repeat(25);
+const service: ServiceRow = {
+  ...{ id: "db", name: "db", stack: "", mode: "replicated", running: 1, wanted: 1, completed: 0, image: "redis" },
+  ...{ networks: [], ports: [], failures: 0, why: "", version: 1, canRollBack: false, updatedAt: 1 },
+  verdict: { state: "ready", cause: "done", summary: "", reason: "", done: 1, wanted: 1, serving: [] },
+  update: { state: "", message: "" },
+};
+const task: TaskRow = {
+  ...{ id: "t", service: "db", serviceName: "db", slot: 1, node: "w", nodeName: "w", container: "c", image: "redis" },
+  ...{ state: "running", desired: "running", message: "", error: "", exitCode: 0, since: 1, created: 1 },
+  ...{ addresses: [], ports: [], current: true },
+};
+const container = { Image: "redis", Args: ["--save", "", "--port", "6379", "a "], Env: ["PW=hunter2", "PEM=a\nb"] };
+const spec = { Name: "db", Mode: { Replicated: { Replicas: 1 } }, TaskTemplate: { ContainerSpec: container } };
+const plan = { stay: 1, steps: [], counts: {}, nowhere: 0, parallelism: 1, startFirst: false };
+
+function setNodes(worker: Partial<NodeRow>): void {
+  const capacity = { reserved: 0, total: 1 };
+  const node = (id: string, role: NodeRow["role"]): NodeRow => ({
+    ...{ id, name: id, role, address: "192.0.2.1", state: "ready", message: "", availability: "active", labels: {} },
+    ...{ engine: "1", skein: false, tasks: { running: 0, wanted: 0 }, cpus: capacity, memory: capacity, version: 1 },
+  });
+  const rows = [node("m", "leader"), { ...node("w", "worker"), ...worker }];
+  engine.setTable("nodes", rows);
+  const documents = rows.map(({ id, state }) => ({ ID: id, Description: { Hostname: id }, Status: { State: state } }));
+  engine.routes.set("GET /nodes", () => documents);
+}
+
+before(async () => {
+  await engine.listen();
+  server = await consoleFor(engine.socket, true);
+  browser = await Browser.launch();
+});
+
+beforeEach(async () => {
+  const documents = {
+    "GET /info": { Name: "m", Swarm: { NodeID: "m", ControlAvailable: true } },
+    "GET /services": [{ ID: "db", Spec: spec }],
+    "GET /services/db": { ID: "db", Version: { Index: 1 }, Spec: spec },
+    "GET /nodes/w": { ID: "w", Spec: {} },
+    "GET /secrets": [],
+    "GET /configs": [],
+    "GET /skein/v1/services/db": { networks: [] },
+    "GET /skein/v1/networks": [],
+    "GET /skein/v1/slots": { slots: [] },
+    "GET /skein/v1/volume-moves": { moves: [] },
+    "GET /skein/v1/rebalance": { moves: [], finished: true },
+    "GET /skein/v1/flows": { flows: [], periods: [] },
+    "GET /skein/v1/events": [],
+    "GET /skein/v1/usage": {},
+    "GET /skein/v1/doctor": { findings: [], checks: [], notes: [] },
+    "POST /skein/v1/events": {},
+    "POST /skein/v1/services/db/plan": plan,
+    "POST /containers/c/exec": { Id: "e" },
+  };
+  for (const [route, document] of Object.entries(documents)) engine.routes.set(route, () => document);
+  engine.setTable("summary", [{ id: "summary", host: "m", role: "leader", address: "", services: { total: 0 } }]);
+  engine.setTable("services", [service]);
+  engine.setTable("networks", [{ id: NETWORK_ID, name: "back", stack: "", subnets: [], services: [] }]);
+  for (const topic of ["tasks:db", "node:w"]) engine.setTable(topic, [task]);
+  setNodes({});
+  engine.shells.length = 0;
+  page = await browser.context.newPage();
+});
+
+afterEach(async () => {
+  for (const tab of browser.context.pages().slice(1)) await tab.close();
+  await browser.context.clearCookies();
+  await team?.[Symbol.asyncDispose]();
+  browser.checkRequests();
+});
+
+after(async () => {
+  await browser?.[Symbol.asyncDispose]();
+  await server?.[Symbol.asyncDispose]();
+  await engine[Symbol.asyncDispose]();
+});
+
+const open = (path: string) => page.goto(server.link().replace("/#", `${path}#`));
+const button = (name: string | RegExp, tab = page) => tab.getByRole("button", { name });
+const signInForm = (tab: Page) => tab.getByRole("heading", { name: "Sign in to Skein" }).waitFor();
+
+async function signIn(tab: Page, name: string): Promise<void> {
+  // Requests may be under way when a session ends.
+  browser.expectFailures(/^GET \/api\/\S+ 401$/);
+  await tab.getByLabel("Name").fill(name);
+  await tab.getByLabel("Password").fill(PASSWORD);
+  await button("Sign in", tab).click();
+  await button("Sign out", tab).waitFor();
+}
+
+async function openShell(tab: Page) {
+  const known = engine.shells.length;
+  await button(/^Terminal/, tab).click();
+  await tab.frameLocator("iframe").getByText("prompt$").first().waitFor();
+  return eventually("the shell starts", () => engine.shells[known]);
+}
+
+test("signing out clears every tab and hangs up its terminals; the next user inherits nothing", async () => {
+  team = await teamFor(engine.socket);
+  await page.goto(`${team.origin}/services/db`);
+  await signIn(page, "anna");
+  const other = await browser.context.newPage();
+  await other.goto(`${team.origin}/services/db`);
+  await other.getByText("hunter2").first().waitFor({ state: "attached" });
+  const shells = [await openShell(other), await openShell(page)];
+  // The terminal must not cover the button, wherever the page is scrolled.
+  await page.evaluate("scrollTo(0, 0)");
+  const { x = 0, y = 0 } = (await button("Sign out").boundingBox()) ?? {};
+  await page.mouse.click(x + 5, y + 5);
+  await Promise.all([page, other].map(signInForm));
+  await eventually("the shells are hung up", () => shells.every(({ connection }) => connection.destroyed));
+  await signIn(page, "vera");
+  await other.getByText("PW=…", { exact: true }).waitFor();
+  assert.match(await other.locator(".about").innerText(), /vera/);
+  assert.doesNotMatch(await other.content(), /hunter2|iframe/);
+});
+
+test("a tab drops what it has loaded when its user is demoted or removed", async () => {
+  team = await teamFor(engine.socket);
+  await page.goto(`${team.origin}/services/db`);
+  await signIn(page, "anna");
+  const { connection } = await openShell(page);
+  const users = JSON.parse(readFileSync(team.users, "utf8"));
+  users.users.anna.role = "viewer";
+  writeFileSync(team.users, JSON.stringify(users));
+  await page.locator(".about").getByText("viewer").waitFor();
+  await page.getByText("PW=…", { exact: true }).waitFor();
+  assert.doesNotMatch(await page.content(), /hunter2|iframe/);
+  assert.ok(connection.destroyed);
+  delete users.users.anna;
+  writeFileSync(team.users, JSON.stringify(users));
+  await signInForm(page);
+});
+
+test("a page that polls does not keep its session", async () => {
+  team = await teamFor(engine.socket, 5 / 3600);
+  engine.routes.set("GET /skein/v1/rebalance", () => ({ moves: [], finished: false }));
+  await page.goto(`${team.origin}/nodes`);
+  await signIn(page, "anna");
+  await signInForm(page);
+});
+
+test("a terminal takes text without a key press, ends when it is closed, and is not restarted by a reload", async () => {
+  await open("/services/db");
+  const shell = await openShell(page);
+  await page.locator("iframe").click();
+  await page.keyboard.type("aB ");
+  await page.keyboard.insertText("😀é");
+  await page.keyboard.press("Enter");
+  await eventually("the line arrives", () => shell.input.endsWith("\r"));
+  assert.equal(shell.input, "aB 😀é\r");
+  await button("Close db.1").click();
+  await eventually("it is hung up", () => shell.connection.destroyed);
+  (await openShell(page)).connection.end();
+  await page.getByText("The shell has exited.").waitFor();
+  await page.reload();
+  await page.getByText("The shell has exited.").waitFor();
+  assert.equal(engine.shells.length, 2);
+});
+
+test("pages follow a node that fails and returns, and say when they cannot", async () => {
+  await open("/networks");
+  await page.getByText("in sync on all 2 nodes").waitFor();
+  setNodes({ state: "down" });
+  await page.getByText("the node is down").waitFor();
+  setNodes({});
+  await page.getByText("in sync on all 2 nodes").waitFor();
+  browser.expectFailures(/networks\/state 503/);
+  setNodes({ state: "down" });
+  engine.routes.set("GET /nodes", () => Promise.reject(unavailable("no leader")));
+  await page.getByText(/^Part of this page is from [\d:]+, .*no leader/).waitFor();
+});
+
+test("a down node's tasks are unknown, and its removal leads to the list of nodes", async () => {
+  setNodes({ state: "down" });
+  engine.routes.set("DELETE /nodes/w", () => ({}));
+  for (const path of ["/services/db", "/nodes/w"]) {
+    await open(path);
+    await page.getByRole("row").getByText("unknown", { exact: true }).waitFor();
+  }
+  await button("Remove …").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Remove" }).click();
+  await page.getByRole("heading", { name: "Nodes" }).waitFor();
+  browser.expectFailures(/100% 400/);
+  await open("/nodes/100%");
+  await page.getByText("Node not found.").waitFor();
+});
+
+test("an edit changes only what was typed, and no refusal loses it", async () => {
+  await open("/services/db");
+  await page.getByText("hunter2").first().waitFor({ state: "attached" });
+  browser.expectFailures(/services\/db 503/, /plan 400/);
+  await page.route("**/api/services/db", (route) => route.fulfill({ status: 503, json: { message: "no leader" } }));
+  await button("Edit …").click();
+  await page.getByRole("alert").getByText("Failed to load the service: no leader").waitFor();
+  await page.unrouteAll();
+
+  engine.routes.set(`GET /networks/${NETWORK_ID}`, () => ({ Name: "back" }));
+  engine.routes.set("POST /skein/v1/services/db/plan", () => {
+    throw invalid(`rpc error: code = InvalidArgument desc = network ${NETWORK_ID} is full`);
+  });
+  await button("Edit …").click();
+  const args = page.getByLabel("Arguments");
+  await args.fill((await args.inputValue()).replace("6379", "6380"));
+  const env = page.getByLabel("Environment");
+  await env.fill(`${await env.inputValue()}\nGREETING="hello world"`);
+  await button("Preview changes").click();
+  await page.getByText("network back is full", { exact: true }).waitFor();
+  await button("Back to the form").click();
+  await button("Edit as JSON").click();
+  const json = page.getByLabel("Specification");
+  const edited = await json.inputValue();
+  await json.fill(edited.replace("PW=hunter2", "=x"));
+  await button("Preview changes").click();
+  await page.getByText('invalid variable "=x"').waitFor();
+  await button("Back to the form").click();
+  await json.fill(edited);
+
+  const { promise: sent, resolve } = Promise.withResolvers<unknown>();
+  engine.routes.set("POST /skein/v1/services/db/plan", () => plan);
+  engine.routes.set("POST /services/db/update", (_, body) => resolve(body) ?? {});
+  await button("Preview changes").click();
+  await button("Apply").click();
+  const changed = { Args: ["--save", "", "--port", "6380", "a "], Env: [...container.Env, "GREETING=hello world"] };
+  assert.deepEqual(await sent, { ...spec, TaskTemplate: { ContainerSpec: { ...container, ...changed } } });
+});
+
+test("logs say where they are cut and lead to earlier lines, shown as they were written", async () => {
+  const written = '{"id":12345678901234567890,"id":1.0}';
+  const all = Array.from({ length: 50_010 }, (_, at) => ({
+    ...{ time: 1_000 + at, stream: "stdout", service: "db", slot: 1, task: "t", node: "w" },
+    line: at === 50_009 ? written : `id ${at}.`,
+  }));
+  engine.routes.set("GET /skein/v1/logs", (query) => {
+    if (query.has("service", "gone")) throw notFound("service gone not found");
+    return new Set(all.slice(-(Number(query.get("tail")) || all.length)));
+  });
+  await open("/logs?service=gone&service=db");
+  await page.getByText("service gone not found").waitFor();
+  await page.getByText(written).click();
+  assert.equal(await page.locator(".picked pre").innerText(), '{\n  "id": 12345678901234567890,\n  "id": 1.0\n}');
+  await button("Earlier lines").click();
+  await page.getByText("2,000 lines", { exact: true }).waitFor();
+
+  await open("/logs");
+  await page.getByLabel("Search").fill("id");
+  await page.keyboard.press("Enter");
+  await page.getByText(written).waitFor();
+  await page.getByText("Only the last 50,000 are shown.").waitFor();
+  await button("Earlier lines").click();
+  await page.getByText("11 lines", { exact: true }).waitFor();
+});
+
+test("filters match what the tables show, and older events stay when new ones arrive", async () => {
+  setNodes({ availability: "drain" });
+  await open("/nodes");
+  for (const [filter, name] of [
+    ["role:manager", "m"],
+    ["state:drain", "w"],
+  ] as const) {
+    await page.getByLabel("Filter").fill(filter);
+    await eventually(filter, async () => (await page.locator("td.name").allInnerTexts()).join() === name);
+  }
+
+  const event = (at: number, action: string, attributes = {}): StoredEvent => ({
+    at,
+    action,
+    type: "secret",
+    id: `${at}/${action}`,
+    attributes,
+  });
+  // Several events share each millisecond.
+  const events = Array.from({ length: 1_200 }, (_, at) =>
+    event(5_000 - Math.floor(at / 7), "create", { name: `s${at}` }),
+  );
+  events.splice(1_000, 0, event(events[999]?.at ?? 0, "rollback"), event(events[999]?.at ?? 0, "destroy"));
+  engine.routes.set("GET /skein/v1/events", (query) =>
+    events
+      .filter(({ at }) => at < (Number(query.get("before")) || Number.POSITIVE_INFINITY))
+      .filter((stored) => (query.get("about") ?? "").split(" ").every((term) => JSON.stringify(stored).includes(term)))
+      .slice(0, Number(query.get("limit") ?? 200)),
+  );
+  await open("/events");
+  await button("Load older events").click();
+  await page.getByText("s300", { exact: true }).waitFor();
+  events.unshift(event(6_000, "update", { name: "newest", changed: "env", "updatestate.new": "unknown" }));
+  assert.match(await page.getByRole("listitem").filter({ hasText: "newest" }).innerText(), /newest changed env$/);
+  assert.equal(await page.getByText("s300", { exact: true }).count(), 1);
+  for (const words of ["rolled back", "removed"]) {
+    await page.getByLabel("Filter").fill(words);
+    await eventually(words, async () => {
+      const lines = await page.locator(".events li").allInnerTexts();
+      return lines.length === 1 && lines[0]?.endsWith(words);
+    });
+  }
+});
