@@ -98,9 +98,16 @@ export function becomePredecessor(tx: Transaction, before: Task, task: Task): vo
   }
 }
 
+/** A start-first successor leaves the data of the task that still serves, and not that of an earlier attempt. */
+function currentPredecessor(task: Task, view: Reader): Predecessor | undefined {
+  const isServing = (other: Task) => other.slot === task.slot && isDesiredRunning(other) && hasStarted(other);
+  const serving = task.startFirst && task.predecessor && view.tasksOfService(task.serviceId).find(isServing);
+  return serving ? asPredecessor(serving) : task.predecessor;
+}
+
 /** What to report when `task` is placed on the node `nodeId`; "" if no data is left behind. */
 export function moveWarning(task: Task, nodeId: string, view: Reader): string {
-  const { predecessor } = task;
+  const predecessor = currentPredecessor(task, view);
   if (!predecessor || nodeId === "" || predecessor.nodeId === nodeId) return "";
   const isPinnedThere = (source: string) =>
     allPins(view).some((pin) => pin.source === source && pin.nodeId === nodeId && pin.moved);
