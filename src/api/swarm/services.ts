@@ -9,7 +9,7 @@ import { forbidden, invalid } from "../../base/errors.ts";
 import { randomName } from "../../engine/containers/config/names.ts";
 import { inheritCredentials } from "../../engine/swarm/images/credentials.ts";
 import type { Filters } from "../../engine/types.ts";
-import { httpsWarnings } from "../../swarm/https/validate.ts";
+import { httpsWarnings } from "../../swarm/https/warnings.ts";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { contentChanges } from "../../swarm/manager/control/versions.ts";
 import { missingCallers, liftedPolicy } from "../../swarm/policy/warnings.ts";
@@ -194,7 +194,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       const updated = await control.updateService(service.id, version, spec, rollback === "previous");
       warnings.push(...dataWarnings(before, updated, control), ...control.writerWarnings(service, updated));
       warnings.push(...(await otherVolumeWarnings(api, control, service, updated)));
-      warnings.push(...httpsWarnings(updated, control));
+      warnings.push(...httpsWarnings(updated, control, service));
       return json({ Warnings: warnings.length ? warnings : null });
     }),
 

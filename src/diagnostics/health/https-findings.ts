@@ -62,7 +62,11 @@ export function httpsFindings({ domains, isProxyMissing, isProxyDown, outdatedPr
       finding(
         "https-proxy-outdated",
         { kind: "node", about: nodeId, name: node },
-        { what: "its HTTPS proxy does not get the current domains and certificates", why: reason, key: "https" },
+        {
+          what: "its HTTPS proxy does not get the current domains, certificates and passwords",
+          why: reason,
+          key: "https",
+        },
       ),
     ),
     ...distinct.flatMap((domain) => [domainFinding(domain) ?? [], labelFinding(domain) ?? []].flat()),

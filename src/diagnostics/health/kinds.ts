@@ -210,7 +210,7 @@ export const trackedKinds = {
   "https-proxy-outdated": kind(
     "services",
     "bad",
-    "See `docker service logs skein-https`. `docker service update --force skein-https` replaces the proxies.",
+    "Start the daemon of a node that is down, or take it out of DNS. Otherwise see `docker service logs skein-https`; `docker service update --force skein-https` replaces the proxies.",
   ),
   "policy-unenforced": kind(
     "services",

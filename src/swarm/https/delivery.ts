@@ -20,10 +20,12 @@ const retries = { firstMs: 500, maxMs: COMPARE_MS };
 /** A task that has only begun to start fails the first attempts. */
 const REPORTED_FAILURES = 4;
 const MAX_REASON_LENGTH = 300;
+const NODE_DOWN = "the node is down; if its proxy still runs, it serves earlier domains and passwords";
 
 interface ProxyState {
-  /** The hash that the proxy last reported. */
+  /** The hash that the proxy reported in the last call, and in the last one that succeeded. */
   served: string;
+  confirmed: string;
   /** On the steady clock: the earliest next call, and the next comparison if nothing changes. */
   notBefore: number;
   compareAt: number;
@@ -46,26 +48,37 @@ export class ProxyDelivery {
   async #tick(): Promise<void> {
     const { control, clock, store } = this.#leader;
     const settings = enabledSettings(control);
-    const tasks = (settings ? store.view.tasksOfService(settings.serviceId) : []).filter(
-      (task) =>
-        isDesiredRunning(task) &&
-        [TaskState.STARTING, TaskState.RUNNING].includes(stateOf(task)) &&
-        control.node(task.nodeId)?.status?.state === NodeStatus_State.READY,
+    const isReachable = ({ nodeId }: Task) => control.node(nodeId)?.status?.state === NodeStatus_State.READY;
+    // A proxy keeps serving while its node is down.
+    const tasks = (settings ? store.view.tasksOfService(settings.serviceId) : []).filter((task) =>
+      isReachable(task)
+        ? isDesiredRunning(task) && [TaskState.STARTING, TaskState.RUNNING].includes(stateOf(task))
+        : stateOf(task) === TaskState.RUNNING && control.node(task.nodeId),
     );
-    const fresh = () => ({ served: "", notBefore: 0, compareAt: 0, isBusy: false, failures: 0, reason: "" });
+    const fresh = () => ({
+      served: "",
+      confirmed: "",
+      notBefore: 0,
+      compareAt: 0,
+      isBusy: false,
+      failures: 0,
+      reason: "",
+    });
     const proxies = tasks.map((task) => ({ task, state: this.#proxies.get(task.id) ?? fresh() }));
     this.#proxies = new Map(proxies.map(({ task, state }) => [task.id, state]));
     if (!settings) return;
     const wanted = proxyConfiguration(settings, sitesOf(control, clock.now()), swarmAddresses(control));
     for (const { task, state } of proxies) {
-      if (state.isBusy) continue;
+      if (!isReachable(task)) Object.assign(state, { served: "", notBefore: 0, failures: 0 });
+      if (state.isBusy || !isReachable(task)) continue;
       const waitMs = Math.max(state.notBefore, state.served === wanted.hash ? state.compareAt : 0) - clock.steady();
       if (waitMs > 0) this.loop.markIn(waitMs);
       else void this.#deliver(task, state, wanted);
     }
-    const outdated = proxies
-      .filter(({ state }) => state.failures >= REPORTED_FAILURES)
-      .map(({ task, state }) => ({ nodeId: task.nodeId, reason: state.reason }));
+    const outdated = proxies.flatMap(({ task, state }) => {
+      const isOutdated = isReachable(task) ? state.failures >= REPORTED_FAILURES : state.confirmed !== wanted.hash;
+      return isOutdated ? { nodeId: task.nodeId, reason: isReachable(task) ? state.reason : NODE_DOWN } : [];
+    });
     if (!isDeepStrictEqual(outdated, outdatedProxies(control)))
       await control.putInternalSecret(PROXIES_RECORD, encodeRecord({ outdated }));
   }
@@ -83,6 +96,7 @@ export class ProxyDelivery {
       }
       state.compareAt = clock.steady() + COMPARE_MS;
       state.failures = 0;
+      state.confirmed = configuration.hash;
     } catch (error) {
       state.served = "";
       state.reason = messageOf(error).slice(0, MAX_REASON_LENGTH);

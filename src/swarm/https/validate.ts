@@ -25,16 +25,7 @@ import { isInternalSecret } from "../store/internal-secrets.ts";
 import type { Reader } from "../store/memory.ts";
 import { certificateInSecret } from "./certificate.ts";
 import { usersInSecret } from "./htpasswd.ts";
-import {
-  domainClaims,
-  enabledSettings,
-  type HttpsSource,
-  keeperOf,
-  labelDisagreements,
-  labelledSecret,
-  ownCertificate,
-  passwordUsers,
-} from "./sites.ts";
+import { labelledSecret, ownCertificate, passwordUsers } from "./sites.ts";
 
 const labelsOf = (spec: ServiceSpec | undefined) => spec?.annotations?.labels ?? {};
 
@@ -161,20 +152,4 @@ export function siteSecretProblem(secret: Secret, data: Uint8Array, view: Reader
       return `secret ${nameOf(secret)} is the ${role} of service ${nameOf(user)}, and its new content is not usable: ${parsed}`;
   }
   return undefined;
-}
-
-/** Warnings for the client that has just written a service. */
-export function httpsWarnings(service: Service, swarm: HttpsSource): string[] {
-  if (domainsOf(labelsOf(service.spec)).length === 0) return [];
-  if (!enabledSettings(swarm)) return [`the domains of ${nameOf(service)} are not served until 'skein https enable'`];
-  const isOwn = (route: { readonly service: Service }) => route.service.id === service.id;
-  return domainClaims(swarm).flatMap((site) => [
-    ...site.rivals
-      .filter(isOwn)
-      .map(
-        (rival) =>
-          `domain ${site.domain}${rival.path} stays with service ${nameOf(keeperOf(site, rival))} until that service gives it up`,
-      ),
-    ...(site.routes.some(isOwn) ? labelDisagreements(site) : []),
-  ]);
 }

@@ -11,7 +11,7 @@ import {
 import { oneOffRequest, oneOffSpec } from "../../../src/api/swarm/one-off-spec.ts";
 import { httpsFindings } from "../../../src/diagnostics/health/https-findings.ts";
 import { disableHttps, planHttps } from "../../../src/swarm/https/enable.ts";
-import { httpsWarnings } from "../../../src/swarm/https/validate.ts";
+import { httpsWarnings } from "../../../src/swarm/https/warnings.ts";
 import { networkIdsOf } from "../../../src/swarm/policy/specs.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { httpsUnderDocker } from "../../../src/takeover/swarm/skein-only.ts";

@@ -8,7 +8,7 @@ import { CERTIFICATE_LABEL, PASSWORD_LABEL, REDIRECTS_LABEL } from "../../../src
 import { relayPortOf } from "../../../src/base/net/relay-port.ts";
 import { httpsText } from "../../../src/cli/https.ts";
 import { httpsFindings } from "../../../src/diagnostics/health/https-findings.ts";
-import { httpsWarnings } from "../../../src/swarm/https/validate.ts";
+import { httpsWarnings } from "../../../src/swarm/https/warnings.ts";
 import { promotionObstacle } from "../../../src/swarm/specs/features.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { selfSigned } from "../../support/https/own-certificate.ts";

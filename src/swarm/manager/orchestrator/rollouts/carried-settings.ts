@@ -4,26 +4,54 @@
  */
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { PortConfig } from "#proto/docker/swarmkit/types_pb.js";
+import { domainLabels, domainsOf, PASSWORD_LABEL } from "../../../../base/net/https-labels.ts";
 import { publishLabels, publishProblem } from "../../../../base/net/publish-labels.ts";
 import { isPolicyLabel } from "../../../../base/policy/labels.ts";
 import { hasPolicyLabels } from "../../../policy/specs.ts";
 import { publishedPortSpec } from "../../../specs/published-ports.ts";
 import { hasPinLabel } from "../../data/planning.ts";
 
-/** The ports of `reopened` do not count as closed. */
+/** The ports and domains of `reopened` do not count as closed. */
 export const withCarriedSettings = (target: ServiceSpec, skipped: ServiceSpec | undefined, reopened: ServiceSpec) =>
-  withEnoughReplicas(withoutClosedPorts(withProtections(target, skipped), skipped, reopened), skipped);
+  withEnoughReplicas(
+    withoutClosedPorts(withProtections(withoutClosedDomains(target, skipped, reopened), skipped), skipped, reopened),
+    skipped,
+  );
 
-/** Carries the network policy and the pin. Both took effect at once, also on the target's tasks. */
+/** Carries the network policy, the password and the pin. They took effect at once, also on the target's tasks. */
 function withProtections(target: ServiceSpec, skipped: ServiceSpec | undefined): ServiceSpec {
   const current = skipped?.annotations?.labels ?? {};
   const gainsPin = hasPinLabel(skipped?.annotations) && !hasPinLabel(target.annotations);
-  const isCarried = ([label]: [string, string]) =>
-    isPolicyLabel(label) ? hasPolicyLabels(current) : gainsPin && label.startsWith("skein.placement.");
+  const isCarried = ([label]: [string, string]) => {
+    if (label === PASSWORD_LABEL) return label in current && domainsOf(target.annotations?.labels).length > 0;
+    return isPolicyLabel(label) ? hasPolicyLabels(current) : gainsPin && label.startsWith("skein.placement.");
+  };
   if (!target.annotations) return target;
   const own = Object.entries(target.annotations.labels).filter((entry) => !isCarried(entry));
   const labels = Object.fromEntries([...own, ...Object.entries(current).filter(isCarried)]);
   return { ...target, annotations: { ...target.annotations, labels } };
+}
+
+/** Removes the domains that the skipped spec has closed. If it has added one, they may only have another name. */
+function withoutClosedDomains(
+  target: ServiceSpec,
+  skipped: ServiceSpec | undefined,
+  reopened: ServiceSpec,
+): ServiceSpec {
+  const { annotations } = target;
+  const own = domainsOf(annotations?.labels);
+  const open = [skipped, reopened].flatMap((spec) => domainsOf(spec?.annotations?.labels));
+  if (!annotations || own.every((domain) => open.includes(domain)) || open.some((domain) => !own.includes(domain)))
+    return target;
+  const labels = { ...annotations.labels };
+  for (const { label, entries } of domainLabels(labels)) {
+    const kept = entries.flatMap(({ domain, path }) => (open.includes(domain) ? domain + path : []));
+    if (kept.length > 0) labels[label] = kept.join(",");
+    else delete labels[label];
+  }
+  const isServed = domainsOf(labels).length > 0;
+  const rest = Object.entries(labels).filter(([label]) => isServed || !label.startsWith("skein.https."));
+  return { ...target, annotations: { ...annotations, labels: Object.fromEntries(rest) } };
 }
 
 const isSamePort = (a: PortConfig, b: PortConfig): boolean =>

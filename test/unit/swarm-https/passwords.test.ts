@@ -1,0 +1,73 @@
+/** A site's password outlasts a rollback that skips a release, and nothing claims it for a proxy that lacks it. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
+import { proxyProblems } from "../../../src/cli/deploy/domains.ts";
+import { httpsWarnings } from "../../../src/swarm/https/warnings.ts";
+import { withCarriedSettings } from "../../../src/swarm/manager/orchestrator/rollouts/carried-settings.ts";
+import { hashes } from "../../support/https/passwords.ts";
+import { httpsWorld, MINUTE_MS } from "./world.ts";
+
+const DOMAINS = "skein.https.3000.domains";
+const password = { "skein.https.password": "users" };
+
+test("a rollback target keeps the skipped spec's password, and reopens no domain that it has closed", () => {
+  const spec = (labels: Record<string, string>) => create(ServiceSpecSchema, { annotations: { labels } });
+  const site = { [DOMAINS]: "a.test,admin.test/x" };
+  const cases: [target: Record<string, string>, skipped: Record<string, string>, expected: object][] = [
+    [site, { ...site, ...password }, { ...site, ...password }],
+    [
+      { ...site, "skein.https.password": "former" },
+      { ...site, ...password },
+      { ...site, ...password },
+    ],
+    [{ ...site, ...password }, site, { ...site, ...password }],
+    [site, { [DOMAINS]: "a.test" }, { [DOMAINS]: "a.test" }],
+    [{ ...site, ...password }, {}, {}],
+    [site, { [DOMAINS]: "renamed.test", ...password }, { ...site, ...password }],
+    [{}, { ...site, ...password }, {}],
+  ];
+  for (const [target, skipped, expected] of cases) {
+    const { annotations } = withCarriedSettings(spec(target), spec(skipped), spec(skipped));
+    assert.deepEqual(annotations?.labels, expected, JSON.stringify([target, skipped]));
+  }
+});
+
+test("the proxy of a node that is down is reported once it misses a change, until it has it", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  await world.secret("users", `ann:${hashes.costliest}\n`);
+  const { id } = await world.site("shop", "a.example.com");
+  await world.run(MINUTE_MS);
+  world.frozen.add("n3");
+  await world.setNode("n3", { state: NodeStatus_State.DOWN });
+  await world.run(MINUTE_MS);
+  assert.deepEqual(proxyProblems(world.status()), []);
+  const open = world.control.service(id) ?? assert.fail();
+  await world.update(open, (spec) => void Object.assign(spec.annotations?.labels ?? {}, password));
+  const locked = world.control.service(id) ?? assert.fail();
+  assert.match(httpsWarnings(locked, world.control, open).join(), /node n3 is down; .* the new password/);
+  assert.match(httpsWarnings(open, world.control, locked).join(), /has lost its label skein.https.password/);
+  for (const _ of ["the same leader", "another"]) {
+    await world.run(MINUTE_MS);
+    assert.match(proxyProblems(world.status()).join(), /^the proxy on n3 is outdated: the node is down/);
+    world.changeLeader();
+  }
+  world.frozen.delete("n3");
+  await world.setNode("n3", { state: NodeStatus_State.READY });
+  await world.run(MINUTE_MS);
+  assert.deepEqual([proxyProblems(world.status()), new Set(world.files("haproxy.cfg")).size], [[], 1]);
+});
+
+test("a site with a password warns of a published port that bypasses it", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  await world.secret("users", `ann:${hashes.costliest}\n`);
+  const ports = [3000, 3001].map((port) => ({ targetPort: port, publishedPort: port }));
+  const shop = await world.site("shop", "a.example.com", password, { endpoint: { ports } });
+  assert.deepEqual(httpsWarnings(shop, world.control), [
+    "port 3000 of shop is also published, and needs no password there",
+  ]);
+});
