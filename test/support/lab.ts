@@ -113,7 +113,7 @@ export class TestLab implements AsyncDisposable {
     });
   }
 
-  /** Waits until the promoted hosts accept commands. The leader lists them earlier, before they count towards the quorum. */
+  /** Waits until the promoted hosts accept commands. */
   async promote(manager: string, ...hosts: string[]): Promise<void> {
     await this.ok(manager, "node", "promote", ...hosts);
     for (const host of hosts)

@@ -19,10 +19,10 @@ import { serviceFinding } from "./service-findings.ts";
 import type { Finding } from "./types.ts";
 import { managersBelowSchema, SCHEMA_VERSION } from "../../swarm/specs/schema-version.ts";
 
-/** Counts all managers and the reachable managers. `spare` is how many more may fail without a loss of quorum. */
+/** Counts the managers that have joined, and the reachable ones. `spare` is how many more may fail without a loss of quorum. */
 export function quorumOf(nodes: readonly Node[]) {
-  const managers = nodes.map((node) => nodeRow(node, [])).filter(({ role }) => role !== "worker");
-  const reachable = managers.filter((node) => node.reachable !== false).length;
+  const managers = nodes.map((node) => nodeRow(node, [])).filter(({ reachable }) => reachable !== undefined);
+  const reachable = managers.filter((node) => node.reachable).length;
   return { managers: managers.length, reachable, spare: Math.max(0, reachable - Math.floor(managers.length / 2) - 1) };
 }
 

@@ -209,7 +209,10 @@ export function nodeRow(node: Node, tasks: readonly Task[]): NodeRow {
     state: enumName(NodeStatus_State, node.status?.state),
     message: node.status?.message ?? "",
     availability: enumName(NodeSpec_Availability, node.spec?.availability),
-    ...(managerStatus && { reachable: managerStatus.reachability === RaftMemberStatus_Reachability.REACHABLE }),
+    ...(managerStatus &&
+      managerStatus.reachability !== RaftMemberStatus_Reachability.UNKNOWN && {
+        reachable: managerStatus.reachability === RaftMemberStatus_Reachability.REACHABLE,
+      }),
     engine: description?.engine?.engineVersion ?? "",
     skein: isSkeinNode(node),
     tasks: { running, wanted },

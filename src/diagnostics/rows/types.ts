@@ -160,7 +160,7 @@ export interface NodeRow {
   readonly state: string;
   readonly message: string;
   readonly availability: string;
-  /** For managers only. */
+  /** Only for managers, and absent while one joins. */
   readonly reachable?: boolean;
   readonly engine: string;
   /** True for Skein, false for Docker Engine. */

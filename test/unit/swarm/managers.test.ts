@@ -40,7 +40,7 @@ import {
   forwardingMetadata,
   refuseSecondHop,
 } from "../../../src/swarm/manager/leadership/forwarded-identity.ts";
-import { type EtcdMember, planMembership } from "../../../src/swarm/manager/leadership/plan.ts";
+import { type EtcdMember, planMembership, reachabilityOf } from "../../../src/swarm/manager/leadership/plan.ts";
 import { LeaderWatch } from "../../../src/swarm/manager/leadership/leader-watch.ts";
 import { forwardedWrites, performWrite, writeError } from "../../../src/swarm/manager/leadership/writes.ts";
 import { nodeOfPeerUrl, PeerSockets, peerUrl } from "../../../src/swarm/store/etcd/tunnel.ts";
@@ -91,6 +91,12 @@ test("a promoted node becomes a manager by its role first, and votes once it is 
   const a = node("a", MANAGER);
   assert.deepEqual(plan([a, node("b", MANAGER, WORKER)], [member("a")]), ["makeManager b"]);
   assert.deepEqual(plan([a, node("b", MANAGER)], [member("a"), member("b", true)]), ["promoteMember b"]);
+});
+
+test("a manager is reported as reachable only once it votes", () => {
+  const { REACHABLE, UNKNOWN, UNREACHABLE } = RaftMemberStatus_Reachability;
+  const statuses = [member("b", true), member("b")].flatMap((b) => [reachabilityOf(b, true), reachabilityOf(b, false)]);
+  assert.deepEqual(statuses, [UNKNOWN, UNREACHABLE, REACHABLE, UNREACHABLE]);
 });
 
 test("a demoted manager leaves the members before it ceases to be one", () => {

@@ -13,7 +13,7 @@ import type { ObjectStore } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { untilNotManager } from "./demotion.ts";
 import type { Members } from "./members.ts";
-import { type EtcdMember, type MembershipStep, planMembership, removable } from "./plan.ts";
+import { type EtcdMember, type MembershipStep, planMembership, reachabilityOf, removable } from "./plan.ts";
 import { type ProbeLink, Probes } from "./probes.ts";
 import { probeOnce, STORE_SERVICE } from "./store-health.ts";
 import { schemaObstacle } from "../../specs/schema-version.ts";
@@ -112,7 +112,7 @@ export class MembershipReconciler {
       if (!current) throw new GrpcError(status.NOT_FOUND, `node ${nodeId} not found`);
       // A migration may have begun since the first check.
       checkSchema(nodeId, schemaVersion, tx);
-      const reachability = RaftMemberStatus_Reachability.REACHABLE;
+      const reachability = RaftMemberStatus_Reachability.UNKNOWN;
       const managerStatus = create(ManagerStatusSchema, { raftId: own?.id ?? 0n, addr, reachability });
       tx.update("node", { ...current, managerStatus });
     });
@@ -217,17 +217,16 @@ export class MembershipReconciler {
   async #writeStatuses(list: readonly EtcdMember[], reachable: (nodeId: string) => boolean): Promise<void> {
     const { addr, nodeId: self, store } = this.#options;
     const changed = new Map<string, NonNullable<Node["managerStatus"]>>();
-    for (const { id: raftId, nodeId } of list) {
+    for (const member of list) {
+      const { id: raftId, nodeId } = member;
       const last = store.view.get("node", nodeId)?.managerStatus;
       const leader = nodeId === self;
       if (!last && !leader) continue;
-      const isReachable = leader || reachable(nodeId);
-      const { REACHABLE, UNREACHABLE } = RaftMemberStatus_Reachability;
       const next = create(ManagerStatusSchema, {
         raftId,
         leader,
         addr: leader ? addr : (last?.addr ?? ""),
-        reachability: isReachable ? REACHABLE : UNREACHABLE,
+        reachability: reachabilityOf(member, leader || reachable(nodeId)),
       });
       const same =
         last?.raftId === raftId &&

@@ -3,7 +3,7 @@
  * module is pure. It removes at most one member at a time, and never if that would lose the quorum.
  */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
-import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
+import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 
 export interface EtcdMember {
   readonly id: bigint;
@@ -29,6 +29,13 @@ export type MembershipStep =
   | { readonly kind: "makeWorker"; readonly nodeId: string }
   /** The manager cannot be removed yet: the quorum would be lost, or no other manager can take over the leadership. */
   | { readonly kind: "wait"; readonly nodeId: string };
+
+/** A learner is not reported as reachable, because users take that to mean that another manager may fail. */
+export function reachabilityOf({ learner }: EtcdMember, responds: boolean): RaftMemberStatus_Reachability {
+  const { REACHABLE, UNKNOWN, UNREACHABLE } = RaftMemberStatus_Reachability;
+  if (!responds) return UNREACHABLE;
+  return learner ? UNKNOWN : REACHABLE;
+}
 
 /** Whether the remaining members retain a quorum without this one. */
 export function removable(member: EtcdMember, { members, self, reachable }: MembershipState): boolean {
