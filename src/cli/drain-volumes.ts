@@ -24,7 +24,7 @@ export interface DrainVolumePlan {
   readonly left: DrainVolumes["left"];
 }
 
-const volumesOn = async (target: EngineAddress, nodeId: string) =>
+export const volumesOn = async (target: EngineAddress, nodeId: string) =>
   (await call(target, { path: `/skein/v1/nodes/${nodeId}/drain/volumes` })) as DrainVolumes;
 
 /** Lists what stays behind, and previews each move. */

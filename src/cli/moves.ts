@@ -12,6 +12,7 @@ import {
   outcomeOf,
   type RebalanceView,
 } from "../swarm/status/move-status.ts";
+import type { VolumeMovePlan } from "../swarm/volumes/move-views.ts";
 import { type DrainPreview, drainPreview, drainPreviewText } from "./drain-preview.ts";
 import { type DrainVolumeFlags, moveAllSlots, planAllSlots, requireMovable } from "./drain-volumes.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
@@ -69,6 +70,27 @@ async function postDrained(
   }
 }
 
+export async function previewDrain(
+  target: EngineAddress,
+  nodeId: string,
+  name: string,
+  volumeMoves: readonly VolumeMovePlan[],
+  deadline: string | undefined,
+): Promise<DrainPreview> {
+  const plan = await postDrained(target, `/nodes/${nodeId}`, `/skein/v1/nodes/${nodeId}/plan`, deadline);
+  return drainPreview(name, plan as PlanView, volumeMoves);
+}
+
+export async function drainAndWait(
+  target: EngineAddress,
+  nodeId: string,
+  deadline: string | undefined,
+  flags: OutputFlags,
+): Promise<DrainView> {
+  await postDrained(target, `/nodes/${nodeId}`, `/nodes/${nodeId}/update`, deadline);
+  return follow<DrainView>(target, `/skein/v1/nodes/${nodeId}/drain`, flags, linesOf);
+}
+
 function printPreview(preview: DrainPreview, flags: OutputFlags): void {
   if (flags.json) {
     printJson(preview);
@@ -124,13 +146,11 @@ export function nodeCommand(): Command {
       const { ID } = (await call(target, { path: nodePath })) as { ID: string };
       if (flags.dryRun) {
         const { plans, ...rest } = moveVolumes ? await planAllSlots(target, ID, flags) : { plans: [] };
-        const plan = (await postDrained(target, nodePath, `/skein/v1${nodePath}/plan`, deadline)) as PlanView;
-        printPreview({ ...drainPreview(name, plan, plans), ...rest }, flags);
+        printPreview({ ...(await previewDrain(target, ID, name, plans, deadline)), ...rest }, flags);
         return requireMovable(plans);
       }
       const volumes = moveVolumes ? await moveAllSlots(target, ID, flags) : { volumeMoves: [] };
-      await postDrained(target, nodePath, `${nodePath}/update`, deadline);
-      const result = await follow<DrainView>(target, path, flags, linesOf);
+      const result = await drainAndWait(target, ID, deadline, flags);
       if (flags.json)
         printJson({ ...result, outcome: result.drained ? outcomeOf(result.moves) : "failed", ...volumes });
       if (!result.drained) throw conflict(`the drain was cancelled: the availability of ${result.node} has changed`);

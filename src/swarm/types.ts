@@ -244,6 +244,8 @@ export interface SwarmNode extends AsyncDisposable {
   join(request: JoinRequest): Promise<void>;
   /** Updates `LocalNode.unreachable`. */
   testAddress?(): Promise<void>;
+  /** Whether this node is a manager whose etcd has a planned restart ahead or under way. */
+  isStoreRestarting?(): boolean;
   leave(force: boolean): Promise<void>;
   /**
    * For host shutdown: accepts no more tasks, withdraws and gracefully stops the local ones, and notifies the managers

@@ -1,4 +1,4 @@
-/** `skein hosts` on systemd machines: refusals, firewalls, interruptions, and the upgrade of a 0.6 swarm. The tests build on each other. */
+/** `skein hosts` on systemd machines: refusals, firewalls, interruptions, the upgrade of a 0.6 swarm, and a removal. The tests build on each other. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
@@ -200,6 +200,8 @@ test("a 0.6 swarm with autolock is upgraded while its containers run, also from 
   const check = `tar -tf ${file} swarm/etcd/data/member/snap/db >/dev/null && stat -c '%U %a' ${file}`;
   assert.equal(await servers.find(({ name }) => name === keeper)?.run(check), "root 600");
   assert.match(await laptop.run(UPGRADE), /Upgraded 0 hosts/);
+  const backups = await onAll("ls /var/backups/skein 2>/dev/null | wc -l");
+  assert.equal(Number(backups[0]) + Number(backups[1]) + Number(backups[2]), 3, "of four");
 });
 
 test("only a named swarm is extended, here with a tarball and a sudo password", async () => {
@@ -215,4 +217,15 @@ test("only a named swarm is extended, here with a tarball and a sudo password", 
   assert.equal(await roles(), "four worker one manager three manager two manager");
   await fourth.run("docker swarm leave && docker swarm init");
   await refused("skein hosts add --yes admin@one root@four", /root@four belongs to another swarm/);
+});
+
+test("a manager is removed through its own context, which then leads to another", async () => {
+  const remove = "skein hosts remove --context skein-2";
+  await laptop.run(`${remove} --yes four`);
+  await refused(`${remove} one`, /point the Docker context skein-2 to \w+.*confirm with --yes/s);
+  const output = await laptop.run(`${remove} --yes admin@one`);
+  assert.match(output, /Rotating the CA.*saved the swarm's state.*docker swarm unlock-key --rotate/s);
+  assert.equal(await first.run("docker info -f '{{.Swarm.LocalNodeState}}'"), "inactive");
+  assert.equal(await laptop.run("docker -c skein-2 node ls --format '{{.Hostname}}' | xargs"), "three two");
+  assert.doesNotMatch(await laptop.run("cat .config/skein/logins.json"), /@one/);
 });

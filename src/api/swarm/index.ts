@@ -23,6 +23,7 @@ import { stackPreviewRoutes } from "./stack-preview.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
 import { verdictRoutes } from "./verdicts.ts";
+import { drainImageRoutes } from "./drain-images.ts";
 import { volumeMoveRoutes } from "./volume-moves.ts";
 import { oneOffRoutes } from "./one-offs.ts";
 import { serviceStopRoutes } from "./service-stop.ts";
@@ -58,6 +59,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...verdictRoutes(api),
     ...moveRoutes(api),
     ...volumeMoveRoutes(api),
+    ...drainImageRoutes(api),
     ...currentCopyRoutes(api),
     ...policyRoutes(api),
     ...slotRoutes(api),

@@ -8,7 +8,7 @@ import { checkAddressPools, checkDataPathPort } from "../../engine/swarm/pool.ts
 import { parseHostPort } from "../../swarm/node/addresses.ts";
 import { alreadyInSwarm } from "../../swarm/node/messages.ts";
 import { empty, json } from "../http/reply.ts";
-import type { ApiRoute } from "../http/router.ts";
+import { type ApiRoute, remoteRoute } from "../http/router.ts";
 import {
   checkSwarmName,
   defaultClusterSpec,
@@ -43,6 +43,9 @@ function joinAddresses(api: SwarmApi, body: Parameters<typeof resolveJoin>[1]) {
 export function swarmRoutes(api: SwarmApi): ApiRoute[] {
   return [
     swarmRoute("GET", "/swarm", () => json(swarmToJson(controlOf(api).cluster()))),
+
+    // Whether this manager has yet to finish a planned restart of its etcd, as after a rotation of the CA.
+    remoteRoute("GET", "/skein/v1/store", () => json({ restarting: api.node()?.isStoreRestarting?.() === true })),
 
     swarmRoute("POST", "/swarm/init", async (request) => {
       const body = await request.json(initRequest);

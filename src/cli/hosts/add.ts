@@ -1,7 +1,6 @@
 /** `skein hosts add`. Every step follows from the hosts' present state, so a second run completes an interrupted one. */
 import { call, type EngineAddress, engineRequest, targetOf } from "../../base/engine-client.ts";
 import { invalid, messageOf, SkeinError } from "../../base/errors.ts";
-import { dict, str } from "../../base/go-json.ts";
 import { formatHostPort } from "../../base/net/host-port.ts";
 import { singleQuoted } from "../../base/quoting.ts";
 import { count } from "../../base/text.ts";
@@ -28,6 +27,7 @@ import {
   PENDING_MANAGERS,
   readExistingSwarm,
   readHostEngine,
+  setSwarmLabel,
   updateSpec,
   waitForNode,
 } from "./swarm.ts";
@@ -46,8 +46,6 @@ async function enterSwarm({ host, address }: PlannedHost, how: "init" | "join", 
   await call(host.session.engine, { method: "POST", path: `/swarm/${how}`, body, timeoutMs: 0 });
 }
 
-const pendingLabel = (names: readonly string[]) => ({ [PENDING_MANAGERS]: names.join(",") || undefined });
-
 /** Creates the swarm if there is none, and returns its current state. */
 async function ensureSwarm({ swarm, hosts, pool, encryption }: SetupPlan): Promise<ExistingSwarm> {
   if (swarm) return readExistingSwarm(swarm.manager);
@@ -58,7 +56,7 @@ async function ensureSwarm({ swarm, hosts, pool, encryption }: SetupPlan): Promi
     DefaultAddrPool: [pool],
     SubnetSize: 24,
     DefaultEncryption: encryption,
-    Spec: { Labels: pendingLabel(pending) },
+    Spec: { Labels: { [PENDING_MANAGERS]: pending.join(",") || undefined } },
   });
   const created = await readExistingSwarm(founder.host.session.engine);
   if (created.encryption === encryption) return created;
@@ -100,9 +98,7 @@ async function applyPlan(
   }
   if (pendingManagers.length > 0) {
     const left = pendingManagers.filter((name) => !plan.hosts.some(({ host }) => host.name === name));
-    await updateSpec(manager, "/swarm", ({ Labels }) => ({
-      Labels: { ...dict(str)(Labels, "Labels"), ...pendingLabel(left) },
-    }));
+    await setSwarmLabel(manager, PENDING_MANAGERS, left.join(",") || undefined);
   }
   return manager;
 }

@@ -1,11 +1,16 @@
-/** Defines `skein hosts add` and `upgrade`. Their code is loaded on demand. */
+/** Defines `skein hosts add`, `upgrade` and `remove`. Their code is loaded on demand. */
 import { Command, InvalidArgumentError, Option } from "commander";
 import { formatSubnet, parseIpv4Subnet } from "../../base/net/address.ts";
 import { defaultEncryptions } from "../../base/net/default-encryption.ts";
 import { contextOption, hostOption } from "../engine-selection.ts";
+import { maxDowntimeOption } from "../volume-moves.ts";
 import { parseTimeout } from "../wait.ts";
 
 const NODE_TIMEOUT_MS = 180_000;
+const packageOption = [
+  "--package <path>",
+  "the package, or a directory of packages (default: built from this checkout)",
+] as const;
 
 const repeatable = (value: string, earlier: string[] = []) => [...earlier, value];
 
@@ -23,12 +28,11 @@ function parseContextName(name: string): string {
 }
 
 export function hostsCommand(): Command {
-  const command = new Command("hosts").description("set up and upgrade a swarm's hosts over SSH");
+  const command = new Command("hosts").description("add, upgrade and remove a swarm's hosts over SSH");
   const subcommand = (usage: string, description: string, checks: readonly string[]) =>
     command
       .command(usage)
       .description(description)
-      .option("--package <path>", "the package, or a directory of packages (default: built from this checkout)")
       .option(
         "--ignore <check>",
         `continue although this check fails: ${checks.join(", ")}`,
@@ -52,6 +56,7 @@ export function hostsCommand(): Command {
     "ranges",
     "ports",
   ])
+    .option(...packageOption)
     .option(
       "--manager <host>",
       "make this host a manager; repeatable (default: the first three of a new swarm, or the first of two)",
@@ -75,8 +80,14 @@ export function hostsCommand(): Command {
     )
     .option("--context-name <name>", "the name of the Docker context to create (default: skein)", parseContextName)
     .action(async (logins, flags) => (await import("./add.ts")).addHosts(logins, flags));
-  subcommand("upgrade [login...]", "upgrade these hosts, or all whose logins are remembered, one at a time", [
-    "space",
-  ]).action(async (logins, flags) => (await import("./upgrade.ts")).upgradeHosts(logins, flags));
+  subcommand("upgrade [login...]", "upgrade these hosts, or all whose logins are remembered, one at a time", ["space"])
+    .option(...packageOption)
+    .action(async (logins, flags) => (await import("./upgrade.ts")).upgradeHosts(logins, flags));
+  subcommand("remove <host>", "drain a host with its volumes and remove it, and replace the keys that a manager knew", [
+    "data",
+    "placement",
+  ])
+    .option(...maxDowntimeOption)
+    .action(async (host, flags) => (await import("./remove.ts")).removeHost(host, flags));
   return command;
 }

@@ -1,4 +1,4 @@
-/** Creates a Docker context for the swarm. It replaces none, and does not switch the current one. */
+/** Reads and writes the Docker contexts of this machine. It never switches the current one. */
 import { spawnSync } from "node:child_process";
 import { conflict, errnoOf, unavailable } from "../../base/errors.ts";
 import { locateProgram } from "../../base/process/programs.ts";
@@ -11,10 +11,15 @@ export interface PlannedContext {
   readonly exists: boolean;
 }
 
+const dockerProgram = (): string => locateProgram("docker") ?? "docker";
+/** With `DOCKER_HOST`, the context `default` would have that address. */
+const withoutEngine = (): NodeJS.ProcessEnv => ({ ...process.env, DOCKER_HOST: "" });
+
 /** Returns undefined if docker is not installed. */
 function dockerContext(...args: string[]): string | undefined {
   const command = ["--context", "default", "context", ...args];
-  const { error, status, stdout, stderr } = spawnSync(locateProgram("docker") ?? "docker", command, {
+  const { error, status, stdout, stderr } = spawnSync(dockerProgram(), command, {
+    env: withoutEngine(),
     encoding: "utf8",
   });
   if (errnoOf(error) === "ENOENT") return undefined;
@@ -22,15 +27,36 @@ function dockerContext(...args: string[]): string | undefined {
   return stdout;
 }
 
-/** `addresses` are those of the managers. Returns undefined without one, or if docker is not installed. */
-export function planContext(addresses: readonly string[], wanted: string | undefined): PlannedContext | undefined {
-  const listing = dockerContext("ls", "--format", "{{.Name}} {{.DockerEndpoint}}");
-  const [first] = addresses;
-  if (listing === undefined || first === undefined) return undefined;
-  const contexts = listing
-    .split("\n")
+function listContexts(): { name: string; address: string }[] | undefined {
+  return dockerContext("ls", "--format", "{{.Name}} {{.DockerEndpoint}}")
+    ?.split("\n")
     .map((line) => line.split(" "))
     .map(([name = "", address = ""]) => ({ name, address }));
+}
+
+/** Finds a context whose engine runs on this machine, such as Colima's or Docker Desktop's. `preferred` is tried first. */
+export function localContext(preferred: string): string | undefined {
+  const responds = (name: string) =>
+    spawnSync(dockerProgram(), ["--context", name, "version"], { env: withoutEngine() }).status === 0;
+  return listContexts()
+    ?.filter(({ address }) => address.startsWith("unix://"))
+    .map(({ name }) => name)
+    .sort((a, b) => +(b === preferred) - +(a === preferred))
+    .find(responds);
+}
+
+export const contextsLeadingTo = (wanted: string): string[] =>
+  (listContexts() ?? []).filter(({ address }) => address === wanted).map(({ name }) => name);
+
+export function redirectContext(name: string, address: string): void {
+  dockerContext("update", "--docker", `host=${address}`, "--", name);
+}
+
+/** `addresses` are those of the managers. Returns undefined without one, or if docker is not installed. */
+export function planContext(addresses: readonly string[], wanted: string | undefined): PlannedContext | undefined {
+  const contexts = listContexts();
+  const [first] = addresses;
+  if (contexts === undefined || first === undefined) return undefined;
   const found = contexts.find(
     ({ name, address }) => name !== "default" && name === (wanted ?? name) && addresses.includes(address),
   );

@@ -17,6 +17,9 @@ export function readLogins(path = loginsFile()): Record<string, Record<string, s
   }
 }
 
+const writeLogins = (path: string, swarms: ReturnType<typeof readLogins>): void =>
+  writeFileAtomic(path, `${JSON.stringify({ format: formats.logins, swarms }, null, 2)}\n`);
+
 /** A login leads to one node, so this forgets the node that it led to before. */
 export function rememberLogin(swarmId: string, nodeId: string, login: string, path = loginsFile()): void {
   const known = readLogins(path);
@@ -27,5 +30,10 @@ export function rememberLogin(swarmId: string, nodeId: string, login: string, pa
     if (others.length > 0) swarms[id] = Object.fromEntries(others);
   }
   swarms[swarmId] = { ...swarms[swarmId], [nodeId]: login };
-  writeFileAtomic(path, `${JSON.stringify({ format: formats.logins, swarms }, null, 2)}\n`);
+  writeLogins(path, swarms);
+}
+
+export function forgetLogin(swarmId: string, nodeId: string, path = loginsFile()): void {
+  const { [swarmId]: { [nodeId]: login, ...rest } = {}, ...others } = readLogins(path);
+  if (login) writeLogins(path, { ...others, ...(Object.keys(rest).length > 0 && { [swarmId]: rest }) });
 }

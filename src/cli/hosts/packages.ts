@@ -8,8 +8,10 @@ import { isCheckout, packageRoot } from "../../base/installation.ts";
 import { compareVersions } from "../../base/process/programs.ts";
 import { namesIn, readText } from "../../base/storage/file.ts";
 import { VERSION } from "../../engine/version.ts";
+import { currentContext } from "../docker-context.ts";
 import { chooseEngine } from "../engine-selection.ts";
 import { writeStderr } from "../output.ts";
+import { localContext } from "./context.ts";
 import type { SurveyedHost } from "./facts.ts";
 
 const namePatterns = {
@@ -60,13 +62,16 @@ function givenPackages(path: string): PackageName[] {
 const isCurrent = ({ path }: PackageName): boolean =>
   spawnSync("find", [...sources, "-newer", path], { cwd: packageRoot, encoding: "utf8" }).stdout === "";
 
+/** The variables that select the build's engine. One behind SSH is most likely the swarm's manager, which a build would starve. */
+function buildEngine(): string[] {
+  if (chooseEngine({}, process.env, false).target.kind !== "ssh") return [];
+  return ["DOCKER_HOST=", `DOCKER_CONTEXT=${localContext(currentContext(process.env)) ?? "default"}`];
+}
+
 function buildCommand(options: readonly string[]): [string, ...string[]] {
   if (process.getuid?.() === 0 && existsSync("/etc/debian_version")) return ["bin/setup", "package", ...options];
-  // An engine behind SSH is most likely the swarm's manager, which a build would starve.
-  const local =
-    chooseEngine({}, process.env, false).target.kind === "ssh" ? ["DOCKER_HOST=", "DOCKER_CONTEXT=default"] : [];
   const target = ["--target", "packages", "--output", "packages", "--build-arg", `OPTIONS=${options.join(" ")}`];
-  return ["env", ...local, "docker", "build", ...target, "-f", "packaging/demo/Dockerfile", "."];
+  return ["env", ...buildEngine(), "docker", "build", ...target, "-f", "packaging/demo/Dockerfile", "."];
 }
 
 function builtPackages(hosts: readonly SurveyedHost[]): PackageName[] {

@@ -7,10 +7,13 @@ import { splitHostPort } from "../../base/net/host-port.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { formatSeconds } from "../../base/time/duration.ts";
 import { pollUntil, retryOnError } from "../../base/time/repeat.ts";
+import { isGeneratedRoot } from "../../swarm/ca/certificates.ts";
 import { schemaPlugin } from "../../swarm/specs/schema-version.ts";
 
 /** A label of the swarm: the host names that its first `hosts add` has yet to promote, so that a second run finishes. */
 export const PENDING_MANAGERS = "skein-hosts.pending-managers";
+/** A label of the swarm: the manager after whose removal the keys have yet to be replaced, so that a second run finishes. */
+export const PENDING_ROTATION = "skein-hosts.pending-rotation";
 const POLL_MS = 1_000;
 const UPDATE_ATTEMPTS = 10;
 
@@ -31,6 +34,7 @@ const nodeShape = struct({
   Spec: struct({ Role: str }),
   Description: struct({
     Hostname: str,
+    TLSInfo: struct({ TrustRoot: str }),
     Engine: struct({ EngineVersion: str, Plugins: list(struct({ Type: str, Name: str })) }),
   }),
   Status: struct({ State: str, Addr: str }),
@@ -42,6 +46,11 @@ const swarmShape = struct({
   DefaultAddrPool: list(str),
   JoinTokens: struct({ Worker: str }),
   Spec: struct({ Labels: dict(str), EncryptionConfig: struct({ AutoLockManagers: bool }) }),
+});
+const rootShape = struct({
+  TLSInfo: struct({ TrustRoot: str }),
+  RootRotationInProgress: bool,
+  Spec: struct({ CAConfig: struct({ ExternalCAs: list(anything) }) }),
 });
 const networkShape = struct({ Name: str, Scope: str, IPAM: struct({ Config: list(struct({ Subnet: str })) }) });
 const encryptionShape = struct({ default: str });
@@ -76,8 +85,12 @@ export async function listNodes(manager: EngineAddress) {
     address: splitHostPort(ManagerStatus.Addr)?.host || Status.Addr,
     managerAddress: ManagerStatus.Addr,
     isManager: node.Spec.Role === "manager",
+    /** It is a member of the managers' store. That begins after a promotion, and ends after a demotion. */
+    isMember: ManagerStatus.Addr !== "",
     isLeader: ManagerStatus.Leader,
     isReady: Status.State === "ready",
+    isDown: Status.State === "down",
+    trustRoot: node.Description.TLSInfo.TrustRoot,
     isReachable: ManagerStatus.Reachability === "reachable",
   }));
 }
@@ -94,14 +107,21 @@ async function readDefaultEncryption(manager: EngineAddress): Promise<DefaultEnc
   }
 }
 
+export function readRoot(swarm: unknown) {
+  const { TLSInfo, RootRotationInProgress, Spec } = rootShape(swarm, "");
+  return {
+    trustRoot: TLSInfo.TrustRoot,
+    isRotating: RootRotationInProgress,
+    isOwn: Spec.CAConfig.ExternalCAs.length > 0 || !isGeneratedRoot(TLSInfo.TrustRoot),
+  };
+}
+
 export async function readExistingSwarm(manager: EngineAddress) {
   const engine = await readHostEngine(manager);
   if (!engine.version)
     throw invalid("the selected engine is not Skein; to convert a Docker swarm, see skein takeover --help");
-  const { ID, DataPathPort, DefaultAddrPool, JoinTokens, Spec } = swarmShape(
-    await call(manager, { path: "/swarm" }),
-    "",
-  );
+  const swarm = await call(manager, { path: "/swarm" });
+  const { ID, DataPathPort, DefaultAddrPool, JoinTokens, Spec } = swarmShape(swarm, "");
   const networks = list(networkShape)(await call(manager, { path: "/networks" }), "");
   return {
     id: ID,
@@ -117,6 +137,8 @@ export async function readExistingSwarm(manager: EngineAddress) {
     workerToken: JoinTokens.Worker,
     hasAutolock: Spec.EncryptionConfig.AutoLockManagers,
     pendingManagers: Spec.Labels[PENDING_MANAGERS]?.split(",") ?? [],
+    pendingRotation: Spec.Labels[PENDING_ROTATION],
+    hasOwnRoot: readRoot(swarm).isOwn,
   };
 }
 
@@ -126,26 +148,34 @@ export function nodeTrouble({ name, isReady, isManager, isReachable }: ListedNod
   return isReady ? undefined : `${name} is not Ready`;
 }
 
+/** Repeats `check` while it throws or returns what is still wrong. */
+export async function waitForSuccess(
+  subject: string,
+  timeoutMs: number,
+  check: () => Promise<string | undefined>,
+  advice = "",
+): Promise<void> {
+  let trouble: string | undefined;
+  const works = async () => {
+    trouble = await check().catch(messageOf);
+    return trouble === undefined;
+  };
+  if (!(await pollUntil(works, { clock: systemClock, delayMs: POLL_MS, ...(timeoutMs > 0 && { timeoutMs }) })))
+    throw unavailable(`gave up on ${subject} after ${formatSeconds(timeoutMs)}: ${trouble}${advice}`);
+}
+
 /**
  * Waits until a node works. Its stored status can date from before a restart, so it must also respond to a request
  * that the manager relays.
  */
 export async function waitForNode(manager: EngineAddress, id: string, name: string, timeoutMs: number): Promise<void> {
-  let trouble: string | undefined;
   const check = async () => {
     const node = (await listNodes(manager)).find((listed) => listed.id === id);
     const found = node ? nodeTrouble(node) : "the swarm does not list it";
     if (!found) await call({ kind: "node", via: manager, node: id }, { path: "/version" });
     return found;
   };
-  const works = async () => {
-    trouble = await check().catch(messageOf);
-    return trouble === undefined;
-  };
-  if (!(await pollUntil(works, { clock: systemClock, delayMs: POLL_MS, ...(timeoutMs > 0 && { timeoutMs }) })))
-    throw unavailable(
-      `gave up on ${name} after ${formatSeconds(timeoutMs)}: ${trouble}; see journalctl -u skeind there`,
-    );
+  await waitForSuccess(name, timeoutMs, check, "; see journalctl -u skeind there");
 }
 
 /** Changes the spec of a node or of the swarm. It retries, because the managers write to these objects too. */
@@ -153,12 +183,16 @@ export async function updateSpec(
   manager: EngineAddress,
   path: string,
   change: (spec: Record<string, unknown>) => object,
+  parameters = "",
 ): Promise<void> {
   const update = async () => {
     const { Version, Spec } = objectShape(await call(manager, { path }), "");
     const body = { ...Spec, ...change(Spec) };
-    await call(manager, { method: "POST", path: `${path}/update?version=${Version.Index}`, body });
+    await call(manager, { method: "POST", path: `${path}/update?version=${Version.Index}${parameters}`, body });
   };
   const shouldRetry = (_error: unknown, attempt: number) => attempt < UPDATE_ATTEMPTS;
   await retryOnError(update, { clock: systemClock, delayMs: POLL_MS, shouldRetry });
 }
+
+export const setSwarmLabel = (manager: EngineAddress, name: string, value: string | undefined): Promise<void> =>
+  updateSpec(manager, "/swarm", ({ Labels }) => ({ Labels: { ...dict(str)(Labels, "Labels"), [name]: value } }));

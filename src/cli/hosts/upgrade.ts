@@ -1,45 +1,30 @@
 /** `skein hosts upgrade`: backs up the swarm's state, and upgrades the workers and then the managers, one at a time. */
-import { existsSync } from "node:fs";
-import { call, LOCAL_SOCKET } from "../../base/engine-client.ts";
+import { call } from "../../base/engine-client.ts";
 import { invalid, messageOf, SkeinError, unavailable } from "../../base/errors.ts";
 import { str, struct } from "../../base/go-json.ts";
 import { compareVersions } from "../../base/process/programs.ts";
-import { singleQuoted } from "../../base/quoting.ts";
 import { count } from "../../base/text.ts";
 import { outdatedNodeRefusal } from "../../swarm/specs/oldest-version.ts";
 import { confirmChange } from "../confirm.ts";
-import { engineOf } from "../engine-selection.ts";
 import { print } from "../follow.ts";
 import { writeStdout } from "../output.ts";
 import { table } from "../show/table.ts";
+import { backUp, deleteExpiredBackups } from "./backup.ts";
 import { isMember, spaceProblems } from "./checks.ts";
 import { defaultPinLines } from "./default-pins.ts";
 import { refuseProblems, type SurveyedHost, surveyHosts } from "./facts.ts";
-import { findSwarm, managerLogin, namesEngine } from "./find-swarm.ts";
+import { findSwarm, knownLogins, selectedSwarm } from "./find-swarm.ts";
 import { installPackage } from "./install.ts";
-import { readLogins, rememberLogin } from "./logins.ts";
+import { rememberLogin } from "./logins.ts";
 import { type HostPackage, packagesFor, packagesText } from "./packages.ts";
 import { type HostsFlags, obstaclesOf, unlessIgnored } from "./preflight.ts";
 import { HostSessions, parseLogin } from "./session.ts";
-import { type ExistingSwarm, type ListedNode, nodeTrouble, readExistingSwarm, waitForNode } from "./swarm.ts";
-
-const BACKUP_DIRECTORY = "/var/backups/skein";
+import { type ExistingSwarm, type ListedNode, nodeTrouble, waitForNode } from "./swarm.ts";
 
 interface Upgrade {
   readonly node: ListedNode;
   readonly host: SurveyedHost;
   readonly file: HostPackage;
-}
-
-/** The swarm of the selected engine. If the user has selected none that could be a swarm's, it is the only remembered one. */
-async function selectedSwarm(sessions: HostSessions, flags: HostsFlags): Promise<ExistingSwarm | undefined> {
-  const target = engineOf(flags);
-  const { DOCKER_HOST, DOCKER_CONTEXT } = process.env;
-  if (namesEngine(flags) || DOCKER_HOST || DOCKER_CONTEXT || target.kind !== "unix" || existsSync(LOCAL_SOCKET))
-    return readExistingSwarm(target);
-  const [only, ...others] = Object.values(readLogins());
-  if (!only || others.length > 0) throw invalid("choose the swarm with --context, or list the logins of its hosts");
-  return findSwarm(sessions, await surveyHosts(sessions, Object.values(only).slice(0, 1)), flags);
 }
 
 /** The leader comes last, so that there is one election. */
@@ -53,14 +38,6 @@ function unfitHost(host: SurveyedHost): string[] {
     : [`${host.name} has not installed Skein from a package; upgrade it by hand (docs/upgrade.md)`];
 }
 
-async function backUp({ name, session, engine }: SurveyedHost): Promise<void> {
-  const file = `${BACKUP_DIRECTORY}/swarm-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}.tar`;
-  const script = `install -d -m 700 ${BACKUP_DIRECTORY}
-skein swarm backup --online --data-root ${singleQuoted(engine?.dataRoot ?? "")} ${file}`;
-  await session.run("back up the swarm's state", script);
-  print(`${name}: saved the swarm's state in ${file}`);
-}
-
 async function readUnlockKey({ hasAutolock, manager }: ExistingSwarm): Promise<string> {
   if (!hasAutolock) return "";
   const { UnlockKey } = struct({ UnlockKey: str })(await call(manager, { path: "/swarm/unlockkey" }), "");
@@ -72,10 +49,11 @@ async function upgradeInTurn(
   swarm: ExistingSwarm,
   upgrades: readonly Upgrade[],
   keeper: SurveyedHost,
+  hosts: readonly SurveyedHost[],
   timeoutMs: number,
 ) {
   const unlockKey = await readUnlockKey(swarm);
-  await backUp(keeper);
+  await deleteExpiredBackups([...new Set([...hosts, keeper])], await backUp(keeper));
   const waitFor = ({ id, name }: ListedNode) => waitForNode(keeper.session.engine, id, name, timeoutMs);
   for (const [index, { node, host, file }] of upgrades.entries()) {
     try {
@@ -108,7 +86,7 @@ export async function upgradeHosts(logins: readonly string[], flags: HostsFlags)
   const swarm = await (listed.length > 0 ? findSwarm(sessions, listed, flags) : selectedSwarm(sessions, flags));
   refuseProblems(obstaclesOf(listed, swarm));
   if (!swarm) throw invalid("found no running swarm; list the logins of its hosts, or create it with skein hosts add");
-  const known = { [swarm.managerId]: managerLogin(swarm), ...readLogins()[swarm.id] };
+  const known = knownLogins(swarm);
   const hostIn = (all: readonly SurveyedHost[], { id }: ListedNode) => all.find(({ engine }) => engine?.nodeId === id);
   const nodes = inUpgradeOrder(swarm.nodes);
   refuseProblems(outdatedNodeProblems(nodes));
@@ -171,7 +149,7 @@ export async function upgradeHosts(logins: readonly string[], flags: HostsFlags)
     if (!flags.yes) await confirmChange(`Upgrade ${count(upgrades.length, "host")} in this order?`);
   }
   for (const { engine, session } of hosts) rememberLogin(swarm.id, engine?.nodeId ?? "", session.login);
-  if (upgrades.length > 0) await upgradeInTurn(swarm, upgrades, keeper, flags.timeout);
+  if (upgrades.length > 0) await upgradeInTurn(swarm, upgrades, keeper, hosts, flags.timeout);
   print(`Upgraded ${count(upgrades.length, "host")}.`);
   const unknown = nodes.filter((node) => !hostIn(hosts, node) && !known[node.id]).map(({ name }) => name);
   if (unknown.length > 0) print(`No login is known for ${unknown.join(", ")}; run skein hosts upgrade USER@HOST…`);

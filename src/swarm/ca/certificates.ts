@@ -118,6 +118,15 @@ export function checkKeyKind(keyPem: string): void {
   algorithmOf(createPrivateKey(keyPem));
 }
 
+/** Whether a root has the name and the lifetime that Docker and Skein give theirs. The swarm does not record its origin. */
+export function isGeneratedRoot(certPem: string): boolean {
+  const { notBefore, notAfter } = validityOf(certPem);
+  return (
+    new X509Certificate(certPem).subject === `CN=${ROOT_CN}` &&
+    Math.abs(notAfter - notBefore - ROOT_EXPIRY_MS) <= HOUR_MS
+  );
+}
+
 /** A new root: ECDSA P-256, self-signed, CN=swarm-ca, 20 years. */
 export async function createRootCa(now = Date.now()): Promise<RootCa> {
   const x509 = await loadX509();

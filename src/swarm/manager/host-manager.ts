@@ -159,6 +159,10 @@ export class HostManager implements Manager {
     return this.#health.refusal();
   }
 
+  isStoreRestarting(): boolean {
+    return this.#replica.member?.isRestarting ?? false;
+  }
+
   needsRestart(): boolean {
     return this.#health.needsRestart();
   }
@@ -214,7 +218,7 @@ export class HostManager implements Manager {
       acceptVolumes: this.#options.acceptVolumes,
       gossipHosts: this.#options.gossipHosts,
       checkStore: () => this.#health.checkStore(),
-      isStoreRestarting: () => this.#replica.member?.isRestarting ?? false,
+      isStoreRestarting: () => this.isStoreRestarting(),
       dataKeys: this.#keys.dataKeys,
       view: () => this.#replica.opened?.store.view,
       leaderServices: () => leadership.leaderServices,

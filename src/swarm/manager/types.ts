@@ -81,6 +81,8 @@ export interface Manager extends AsyncDisposable {
   readonly localAddr: string;
   /** Docker's error for user requests that cannot be served now (no leader, not ready); otherwise undefined. */
   refusal(): SkeinError | undefined;
+  /** Whether a planned restart of its etcd is ahead or under way. */
+  isStoreRestarting?(): boolean;
   /** Whether this manager is the leader or knows the leader, so that nodes can use it. */
   serves(): boolean;
   /**

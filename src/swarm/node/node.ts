@@ -222,6 +222,11 @@ class HostNode implements SwarmNode {
     return await provenMove(identity, state, await stateOfJoin(request, this.#options.sourceAddressTo), this.#options);
   }
 
+  isStoreRestarting(): boolean {
+    const { phase } = this.#membership;
+    return phase.kind === "member" && phase.member.manager?.isStoreRestarting?.() === true;
+  }
+
   async testAddress(): Promise<void> {
     const { phase } = this.#membership;
     if (phase.kind === "member") await phase.member.reachability.test();

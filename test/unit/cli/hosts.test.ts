@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { fileNames } from "../../../packaging/formats.ts";
 import { chooseLayout } from "../../../src/cli/hosts/addresses.ts";
+import { expiredBackups } from "../../../src/cli/hosts/backup.ts";
 import {
   bridgeProblems,
   clockProblems,
@@ -16,9 +17,10 @@ import {
 import { chooseDefaultEncryption, wireguardProblems } from "../../../src/cli/hosts/encryption.ts";
 import { parseSurvey, type SurveyedHost } from "../../../src/cli/hosts/facts.ts";
 import { settledReport } from "../../../src/cli/hosts/final-check.ts";
-import { readLogins, rememberLogin } from "../../../src/cli/hosts/logins.ts";
+import { forgetLogin, readLogins, rememberLogin } from "../../../src/cli/hosts/logins.ts";
 import { packagesFor } from "../../../src/cli/hosts/packages.ts";
 import { planHosts, setupPlanText } from "../../../src/cli/hosts/plan.ts";
+import { quorumProblems, rotationObstacle } from "../../../src/cli/hosts/removal-plan.ts";
 import { parseLogin } from "../../../src/cli/hosts/session.ts";
 import { inUpgradeOrder, outdatedNodeProblems } from "../../../src/cli/hosts/upgrade.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
@@ -259,4 +261,48 @@ test("the final check gives a new node a minute to start its tasks, and does not
   assert.equal(await finalLevel((ms) => (ms < 30_000 ? "bad" : "warn")), "warn");
   assert.equal(await finalLevel((ms) => (ms < 90_000 ? "bad" : "warn")), "bad");
   assert.equal(await finalLevel((ms) => (ms === 0 ? "warn" : "bad")), "warn");
+});
+
+test("the last three backups are kept, the new one among them, and no other file is deleted", () => {
+  const [a = "", b = "", c = "", d = ""] = [1, 2, 3, 4].map((day) => `swarm-2027010${day}T030000Z.tar`);
+  assert.deepEqual(expiredBackups([d, "", a, "swarm-mine.tar", c, `${a}.part`, b], d), [a]);
+  assert.deepEqual([expiredBackups([a, b, c, d], a), expiredBackups([a, b, c], c)], [[b], []]);
+});
+
+test("a removal keeps the quorum, and rotates the CA only while every node is up", () => {
+  // A capital letter is a manager, and "-" marks a node that is down.
+  const nodesOf = (text: string) =>
+    text.split(" ").map(([name = "", mark]) => {
+      const isManager = name === name.toUpperCase();
+      return {
+        id: name,
+        name,
+        isManager,
+        isMember: isManager,
+        isReachable: isManager && !mark,
+        isReady: !mark,
+        isDown: !!mark,
+      };
+    });
+  const problemsOf = (text: string) => {
+    const [node = assert.fail(), ...rest] = nodesOf(text);
+    return quorumProblems(node, [node, ...rest]).join();
+  };
+  for (const text of ["A B", "A B C", "A- B C", "A B C D-", "a B C D-", "a- B"])
+    assert.equal(problemsOf(text), "", text);
+  assert.match(problemsOf("A b"), /last manager/);
+  assert.match(problemsOf("A B C-"), /no quorum; first bring back or remove C$/);
+  assert.match(problemsOf("A B C D- E-"), /no quorum/);
+  assert.equal(rotationObstacle(false, nodesOf("A B c")), undefined);
+  assert.match(rotationObstacle(false, nodesOf("A B c-")) ?? "", /remove c, and run: docker swarm ca --rotate$/);
+  assert.match(rotationObstacle(true, nodesOf("A B c")) ?? "", /--ca-cert/);
+});
+
+test("a removed node's login is forgotten, and with the last one its swarm", () => {
+  const path = join(scratch, "forgotten.json");
+  for (const node of ["a", "b"]) rememberLogin("swarm", node, `admin@${node}`, path);
+  forgetLogin("swarm", "a", path);
+  assert.equal(JSON.stringify(readLogins(path)), `{"swarm":{"b":"admin@b"}}`);
+  forgetLogin("swarm", "b", path);
+  assert.deepEqual(Object.keys(readLogins(path)), []);
 });

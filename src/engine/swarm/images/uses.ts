@@ -1,5 +1,6 @@
 /** Which images services and tasks refer to, and which nodes may have them. Pure. */
-import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { create } from "@bufbuild/protobuf";
+import { type Node, type Service, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
@@ -74,15 +75,31 @@ export function usesOf(
   };
 }
 
-/** Finds a task of the node that uses the image. A node may fetch an image only if it has or will get such a task. */
+/** The images of the services and of their rollbacks that may be impossible to pull, each with a task that would use it. */
+export const unpullableImages = (services: readonly Service[]) =>
+  services.flatMap((service) =>
+    [...specsInUse(service), service.previousSpec].flatMap((spec) => {
+      if (!spec?.task || !isPinned(spec.task)) return [];
+      const task = create(TaskSchema, { serviceId: service.id, serviceAnnotations: spec.annotations, spec: spec.task });
+      return referencesOf(spec.task).map((reference) => ({ service, task, reference }));
+    }),
+  );
+
+/**
+ * Finds a task of the node that uses the image. A worker may fetch an image only if it has or will get such a task. A
+ * manager also takes over the images of a node that is removed.
+ */
 export function entitlingTask(
-  control: Pick<ControlApi, "tasks" | "incomingTasks">,
+  control: Pick<ControlApi, "tasks" | "incomingTasks" | "node" | "services">,
   nodeId: string,
   reference: string,
 ): Task | undefined {
   const usesIt = ({ spec }: Task) => referencesOf(spec).includes(reference);
   const assigned = control.tasks().find((task) => task.nodeId === nodeId && isOnNode(task) && usesIt(task));
-  return assigned ?? control.incomingTasks(nodeId).find(usesIt);
+  const own = assigned ?? control.incomingTasks(nodeId).find(usesIt);
+  if (own || !control.node(nodeId)?.managerStatus) return own;
+  const needed = unpullableImages(control.services()).find((image) => image.reference === reference);
+  return needed && { ...needed.task, nodeId };
 }
 
 /** The manager on which a pinned image was built or loaded. */
