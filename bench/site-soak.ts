@@ -11,7 +11,7 @@ import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
 import "../test/support/programs.ts";
 import type { Machine } from "../test/support/machine.ts";
-import { application, openShop } from "../test/support/rented/shop.ts";
+import { openShop, shopProject } from "../test/support/rented/shop.ts";
 import { despiteErrors, eventually } from "../test/support/wait.ts";
 import { hostUsage } from "./support/host-usage.ts";
 import { trendOf } from "./support/plateau.ts";
@@ -37,7 +37,9 @@ const served = (server: Machine) =>
     despiteErrors(() => shop.addNote(server)),
   );
 for (const heading of ["1.", "2.", "3."]) await shop.follow(heading);
-if ((await rebooted[0].run("docker ps -qf name=shop_db")) === "") await shop.type("skein service move shop_db two");
+for (const service of ["shop_db", "shop_app"])
+  if ((await rebooted[0].run(`docker ps -qf name=${service}`)) === "")
+    await shop.type(`skein service move ${service}.1 two`);
 for (const server of shop.servers) await served(server);
 await shop.follow("4.");
 
@@ -79,7 +81,7 @@ async function perform(step: string, action: () => Promise<unknown>): Promise<vo
 
 async function release(round: number, fault = ""): Promise<void> {
   shop.laptop.write("shop/www/index.html", `release ${round}`);
-  shop.laptop.write("shop/Dockerfile", `${application.Dockerfile}${fault}\n`);
+  shop.laptop.write("shop/Dockerfile", `${shopProject().Dockerfile}${fault}\n`);
   const { code } = await shop.laptop.attempt("cd shop && skein --context prod deploy --yes");
   assert.deepEqual([code, await shop.visit(steady)], fault ? [1, `release ${round - 1}`] : [0, `release ${round}`]);
 }

@@ -16,6 +16,22 @@ x-job: &job
         echo "Failed to open the repository: $${errors:-no answer within 40 seconds}" >&2
         exit 1
       fi
+      # Sets $$snapshot to restic's arguments for the backup of the path $$1 that is to be restored.
+      choose_snapshot() {
+        set -- --host $${RESTORE_FROM:+dump-}$${RESTORE_FROM:-$$SERIES} --path $$1
+        groups=$$(restic snapshots "$$@" --group-by tags --json)
+        if [ -z "$$SNAPSHOT" ] && [[ $$groups == *group_key*group_key* ]]; then
+          restic snapshots "$$@"
+          echo "These snapshots have different tags, so the latest may be of a new database. Set SNAPSHOT to an ID." >&2
+          exit 1
+        fi
+        snapshot="--retry-lock 1h $$* $${SNAPSHOT:-latest}"
+      }
+      restore_uploads() {
+        choose_snapshot /uploads
+        restic ls $$snapshot:/uploads >/dev/null # fails for a dump's ID
+        restic restore $$snapshot --verify --target /
+      }
       eval "$$0"
   environment:
     RESTIC_REPOSITORY: ${REPOSITORY:?such as s3:https://s3.example.com/BUCKET}
@@ -23,6 +39,7 @@ x-job: &job
     AWS_SHARED_CREDENTIALS_FILE: /run/secrets/s3_credentials
     # The host of this stack's snapshots, which separates them from all others in the repository.
     SERIES: 'dump-{{index .Service.Labels "com.docker.stack.namespace"}}'
+    RESTORE_FROM: ${RESTORE_FROM:-} # another stack, whose snapshots a restore takes
     PGUSER: postgres
     PGDATABASE: shop
   secrets: [db_password, restic_password, s3_credentials]
@@ -77,7 +94,9 @@ services:
         restic unlock # only stale locks
         # pg_dumpall saves the roles, and runs pg_dump for each database. If it fails, restic stores no snapshot.
         restic backup --retry-lock 1h --host $$SERIES --tag $$tag --stdin-filename all.sql --stdin-from-command -- pg_dumpall
-        restic forget --retry-lock 1h --host $$SERIES --group-by host,tags --prune \
+        # If a volume is mounted there. It comes second, so that every row in the dump has its file.
+        [ ! -d /uploads ] || restic backup --retry-lock 1h --host $$SERIES --tag $$tag /uploads
+        restic forget --retry-lock 1h --host $$SERIES --group-by host,tags,paths --prune \
           --keep-within 7d --keep-daily 7 --keep-weekly 4 --keep-monthly 12
     deploy:
       mode: replicated-job
@@ -90,18 +109,14 @@ services:
     <<: *job
     command:
       - |
-        groups=$$(restic snapshots --host $$SERIES --group-by tags --json)
-        if [ -z "$$SNAPSHOT" ] && [[ $$groups == *group_key*group_key* ]]; then
-          restic snapshots --host $$SERIES
-          echo "These snapshots have different tags, so the latest may be of a new database. Set SNAPSHOT to an ID." >&2
-          exit 1
-        fi
+        choose_snapshot /all.sql
+        mkdir -p $$PGDATA
         chown postgres: $$PGDATA
         gosu postgres initdb --auth trust
         echo "host all all all scram-sha-256" >>$$PGDATA/pg_hba.conf
         gosu postgres pg_ctl start -o "-c listen_addresses="
         # initdb has created the role postgres.
-        restic dump --retry-lock 1h --host $$SERIES $${SNAPSHOT:-latest} /all.sql |
+        restic dump $$snapshot /all.sql |
           sed '0,/^CREATE ROLE postgres;$$/{//d}' | psql -q -o /dev/null -v ON_ERROR_STOP=1 postgres
         # The backups log in with this swarm's password.
         psql -q -v ON_ERROR_STOP=1 <<'SQL'

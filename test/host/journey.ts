@@ -5,9 +5,8 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { parse } from "yaml";
 import { singleQuoted } from "../../src/base/quoting.ts";
-import { readPage } from "../support/guide.ts";
 import { packageOf, repacked, root, version } from "../support/package.ts";
-import { blockUnder, commandsIn, DOMAIN, openShop } from "../support/rented/shop.ts";
+import { blockUnder, commandsIn, DOMAIN, openShop, secondRelease } from "../support/rented/shop.ts";
 import { despiteErrors, eventually, hold } from "../support/wait.ts";
 
 const NEXT_VERSION = `${version}.1`;
@@ -20,7 +19,9 @@ const { laptop, rent, chat, servers, rentServers, withStandIns, typed, type, fol
 const { visitor, visit, addNote, alerts } = shop;
 
 const firstServer = () => servers[0] ?? assert.fail("no server is left");
-const databaseHost = () => firstServer().run("docker service ps -f desired-state=running --format '{{.Node}}' shop_db");
+const hostOf = (service: string) =>
+  firstServer().run(`docker service ps -f desired-state=running --format '{{.Node}}' shop_${service} | sort -u`);
+const swarmKeys = () => firstServer().run("docker swarm ca | sha256sum && docker swarm join-token -q manager");
 const until = (what: string, check: () => Promise<unknown>) => eventually(what, despiteErrors(check), ALERT_TIMEOUT_MS);
 async function assertRows(): Promise<void> {
   for (const server of servers) await until(`${server.name} stores a note`, () => addNote(server));
@@ -54,15 +55,14 @@ test("the README's eight commands give a site with HTTPS, a backup in an HTTPS b
   await assertRows();
   await visitor.serial(["one", "two", "three"], DOMAIN);
   assert.match(await follow("4."), /snapshot \w+ saved/);
-  assert.match(await laptop.run("skein --context prod job run shop_repository"), /1 snapshots/);
-  const mounts =
-    "docker service inspect -f '{{json .Spec.TaskTemplate.ContainerSpec.Mounts}}' shop_backup shop_repository";
-  assert.doesNotMatch(await firstServer().run(mounts), /"volume"/, "a volume would tie these jobs to one host");
+  assert.match(await laptop.run("skein --context prod job run shop_repository"), /\/all\.sql.*\/uploads.*2 snapshots/s);
+  const mounts = "docker service inspect -f '{{json .Spec.TaskTemplate.ContainerSpec.Mounts}}' shop_repository";
+  assert.doesNotMatch(await firstServer().run(mounts), /"volume"/, "a volume would tie this job to one host");
   const inReadme = blockUnder("Run it on your servers", "sh", readFileSync(join(root, "README.md"), "utf8"));
   assert.deepEqual([typed, typed.length], [commandsIn(inReadme), 8]);
 });
 
-test("the CI workflow releases without a failed request or an alert", async () => {
+test("the CI workflow migrates and releases without a failed request or an alert", async () => {
   const workflow = blockUnder("Release from CI", "yaml");
   const secrets: Record<string, string> = {
     SSH_KEY: ".ssh/id_ed25519",
@@ -74,7 +74,7 @@ test("the CI workflow releases without a failed request or an alert", async () =
     const path = secrets[/secrets\.(\w+)/.exec(String(value))?.[1] ?? ""];
     return `export ${name}=${singleQuoted(laptop.machine.read(`home/anna/${path}`).trimEnd())}\n`;
   });
-  laptop.write("shop/www/index.html", "second");
+  for (const [path, text] of Object.entries(secondRelease)) laptop.write(`shop/${path}`, text);
   await laptop.machine.run("cp -r ~anna/shop ~runner/checkout && rm ~runner/checkout/.env && chown -R runner: ~runner");
   await laptop.run(withStandIns(install.run), "runner");
   const database = () => firstServer().run("docker service ps -q shop_db");
@@ -84,18 +84,20 @@ test("the CI workflow releases without a failed request or an alert", async () =
   await assertRows();
 });
 
-test("while a host has no power, the others serve the site and send an alert; no row is lost", async () => {
-  const home = await databaseHost();
+test("while a host has no power, the site waits only for its data, and an alert is sent; nothing is lost", async () => {
+  for (const [service, host] of Object.entries({ db: "two", app: "three" }))
+    if ((await hostOf(service)) !== host) await type(`skein service move shop_${service}.1 ${host}`);
   for (const lost of servers) {
     const earlier = alerts("problems").length;
     await lost.cut();
     const others = servers.filter((server) => server !== lost);
     await until(`an alert names ${lost.name}`, async () => alerts("problems").includes(`node ${lost.name}`));
     for (const server of others) {
-      assert.equal(await visit(server), "second");
-      if (lost.name !== home) await addNote(server);
+      assert.equal((await visit(server)) === "second", lost.name !== "three");
+      if (lost.name === "one") await addNote(server);
     }
-    assert.equal(alerts("problems").slice(earlier).includes("service shop_db"), lost.name === home);
+    const named = (service: string) => alerts("problems").slice(earlier).includes(`service shop_${service}`);
+    assert.deepEqual([named("db"), named("app")], [lost.name === "two", lost.name === "three"]);
     await lost.boot();
     await assertRows();
     await until(
@@ -124,19 +126,31 @@ test("an upgrade restarts no container, fails no request and sends no alert", as
   await assertRows();
 });
 
-test("after the database's host is lost for good, another restores it, and a new host replaces it", async () => {
+test("after the host of the database and the uploads is permanently lost, others restore them, and a new host replaces it", async () => {
   await type("skein job run shop_backup");
-  if ((await databaseHost()) !== "one") await type("skein service move shop_db one");
+  for (const service of ["db", "app"]) await type(`skein service move shop_${service}.1 one`);
+  const keys = await swarmKeys();
   await servers.shift()?.remove();
   await until("one is down", async () => /Down/.test(await firstServer().run("docker node ls")));
-  await follow("When a host fails");
+  const spare = await rent("spare");
+  assert.match(await follow("When a host fails"), /saved the swarm's state/);
+  servers.push(spare);
   await assertRows();
-  servers.push(await rent("spare"));
-  await follow("Adding", readPage("reference/hosts.md"));
+  for (const key of (await swarmKeys()).split("\n")) assert.ok(!keys.includes(key));
+});
+
+test("the working host that has built the images is removed with its data, and the jobs still run", async () => {
+  if ((await hostOf("db")) !== "two") await type("skein service move shop_db two");
+  await type("skein hosts remove two");
+  const removed = servers.shift();
+  assert.equal(await removed?.run("docker info -f '{{.Swarm.LocalNodeState}}'"), "inactive");
+  await removed?.remove();
+  await assertRows();
+  for (const job of ["backup", "restore", "restore-uploads", "repository"]) await type(`skein job run shop_${job}`);
   await assertRows();
 });
 
-test("new hosts restore every row", async () => {
+test("new hosts restore every row and upload", async () => {
   await type("skein job run shop_backup");
   await rentServers("four", "five", "six");
   await follow("Restore on new hosts");

@@ -3,11 +3,12 @@
  * Each has the users, volumes and entrypoint of its public Dockerfile, and no program or certificate that the original lacks.
  */
 import { execFileSync } from "node:child_process";
-import { existsSync, globSync, readFileSync, statSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, globSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { join, relative } from "node:path";
 import { type ImageRecipe, writeArchive } from "../../src/lab/image/archive.ts";
 import { LayerWriter } from "../../src/lab/image/layer.ts";
 import { librariesIn, unpackPackages } from "../../src/lab/image/packages.ts";
+import { condaPrefix } from "./conda.ts";
 
 const cache = new URL("../../.cache/stand-ins", import.meta.url).pathname;
 
@@ -60,6 +61,7 @@ case $1 in -*) set -- postgres "$@" ;; esac
 [ "$1" = postgres ] || exec "$@"
 [ -z "$POSTGRES_PASSWORD_FILE" ] || POSTGRES_PASSWORD=$(<"$POSTGRES_PASSWORD_FILE")
 export POSTGRES_PASSWORD POSTGRES_PASSWORD_FILE=
+mkdir -p "$PGDATA"
 chmod 00700 "$PGDATA" || true
 if [ $(id -u) = 0 ]; then chown -R postgres "$PGDATA"; exec gosu postgres "$0" "$@"; fi
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
@@ -74,35 +76,62 @@ exec "$@"
 
 const packagesRoot = () => unpackPackages(cache, [...slimPackages, "postgresql", "gosu", "busybox", "restic"]);
 
-/** Has Debian's version of PostgreSQL, and C.UTF-8 in place of en_US.utf8. */
-async function postgres(root: string): Promise<ImageRecipe> {
-  const [home = ""] = globSync("usr/lib/postgresql/*", { cwd: root });
-  const layer = await layerOf(
-    root,
-    [`${home}/bin/{postgres,initdb,psql,pg_{ctl,dump,dumpall,isready}}`],
-    [
-      "usr/sbin/gosu",
-      `${home}/lib/{plpgsql,dict_snowball}.so`,
-      "usr/share/postgresql/*/{!(postgresql.conf.sample),*/**}",
-    ],
-  );
-  for (const sample of globSync("usr/share/postgresql/*/postgresql.conf.sample", { cwd: root }))
-    layer.file(sample, `${readFileSync(join(root, sample))}listen_addresses = '*'\n`);
+/** `layer` has a server in `home`. The image has C.UTF-8 in place of en_US.utf8. */
+async function postgresImage(root: string, layer: LayerWriter, home: string, version: 17 | 18): Promise<ImageRecipe> {
+  const volume = version === 17 ? "var/lib/postgresql/data" : "var/lib/postgresql";
+  const data = version === 17 ? volume : `${volume}/${version}/docker`;
   withUser(layer, "postgres", 999, "/var/lib/postgresql")
+    .copy(root, "usr/sbin/gosu")
     .dir("var/lib/postgresql", 0o1777, 999)
-    .dir("var/lib/postgresql/data", 0o1777, 999)
+    .dir(volume, 0o1777, 999)
     .dir("var/run/postgresql", 0o3777, 999)
-    .dir("usr/share/zoneinfo")
     .file("usr/local/bin/docker-entrypoint.sh", POSTGRES_ENTRYPOINT, 0o755);
   const config = {
     Entrypoint: ["docker-entrypoint.sh"],
     Cmd: ["postgres"],
-    Env: [`PATH=${SYSTEM_PATH}:/${home}/bin`, "LANG=C.UTF-8", "PGDATA=/var/lib/postgresql/data"],
+    Env: [`PATH=${SYSTEM_PATH}:/${home}/bin`, "LANG=C.UTF-8", `PGDATA=/${data}`],
     ExposedPorts: { "5432/tcp": {} },
     StopSignal: "SIGINT",
-    Volumes: { "/var/lib/postgresql/data": {} },
+    Volumes: { [`/${volume}`]: {} },
   };
-  return { tags: ["postgres:17"], layers: [await slimLayer(root), await layer.finish()], config };
+  return { tags: [`postgres:${version}`], layers: [await slimLayer(root), await layer.finish()], config };
+}
+
+const POSTGRES_PROGRAMS = "bin/{postgres,initdb,psql,pg_{ctl,dump,dumpall,isready}}";
+const listening = (sample: string) => `${readFileSync(sample)}listen_addresses = '*'\n`;
+
+/** Has Debian's version of PostgreSQL. */
+async function postgres(root: string): Promise<ImageRecipe> {
+  const [home = ""] = globSync("usr/lib/postgresql/*", { cwd: root });
+  const layer = await layerOf(
+    root,
+    [`${home}/${POSTGRES_PROGRAMS}`],
+    [`${home}/lib/{plpgsql,dict_snowball}.so`, "usr/share/postgresql/*/{!(postgresql.conf.sample),*/**}"],
+  );
+  for (const sample of globSync("usr/share/postgresql/*/postgresql.conf.sample", { cwd: root }))
+    layer.file(sample, listening(join(root, sample)));
+  return postgresImage(root, layer.dir("usr/share/zoneinfo"), home, 17);
+}
+
+export const POSTGRES_18 = "postgres-18";
+
+/** Has conda-forge's PostgreSQL 18. */
+async function postgres18(root: string): Promise<ImageRecipe> {
+  const prefix = realpathSync(condaPrefix(POSTGRES_18, "postgresql=18"));
+  // Its files are looked up under the name with which the package was installed.
+  const home = `${prefix.slice(1)}.new`;
+  const programs = globSync(POSTGRES_PROGRAMS, { cwd: prefix });
+  const libraries = execFileSync("ldd", programs, { cwd: prefix, encoding: "utf8" }).match(/(?<==> )\S+/g) ?? [];
+  const data = [
+    "lib/{plpgsql,dict_snowball}.so",
+    "share/{*.{bki,sql,txt,sample},extension/plpgsql*,timezonesets/*,tsearch_data/*}",
+  ];
+  const layer = await layerOf(root, [], ["lib/*/lib{dl,m,pthread,resolv,rt}.so.*"]);
+  layer.file(`${home}/share/postgresql.conf.sample`, listening(join(prefix, "share/postgresql.conf.sample")));
+  const own = libraries.map((path) => relative(prefix, path)).filter((path) => !path.startsWith(".."));
+  for (const path of [...programs, ...own, ...globSync(data, { cwd: prefix })])
+    layer.copy(prefix, path, 0o755, `${home}/${path}`);
+  return postgresImage(root, layer.dir(`${home}/share/zoneinfo`), home, 18);
 }
 
 /** restic's image, with a static `program` in place of Debian's older one, and `bundle` as its CA certificates. */
@@ -118,6 +147,7 @@ export async function resticImage(program?: string, bundle = ""): Promise<ImageR
 
 const recipes = {
   postgres,
+  postgres18,
   restic: () => resticImage(),
   busybox: async (root: string) => ({
     tags: ["busybox:latest"],

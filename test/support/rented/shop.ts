@@ -8,12 +8,15 @@ import { openWorld } from "./world.ts";
 
 export const DOMAIN = "shop.example.com";
 
-export function blockUnder(heading: string, language: string, page = readPage("install.md")): string {
+export function blocksUnder(heading: string, language: string, page = readPage("install.md")): string[] {
   const section = page.split(/^## /m).find((text) => text.startsWith(heading)) ?? "";
   const blocks = [...section.matchAll(/^```(\w+)\n(.*?)^```/gms)].filter((match) => match[1] === language);
-  assert.equal(blocks.length, 1, `${language} blocks under "${heading}"`);
-  return blocks[0]?.[2] ?? "";
+  assert.ok(blocks.length > 0, `no ${language} block under "${heading}"`);
+  return blocks.map(([, , block = ""]) => block);
 }
+
+export const blockUnder = (heading: string, language: string, page?: string): string =>
+  blocksUnder(heading, language, page).join("");
 
 export const commandsIn = (block: string) =>
   block
@@ -21,20 +24,45 @@ export const commandsIn = (block: string) =>
     .split("\n")
     .map((line) => line.replace(/ +#.*/, ""));
 
-/** The user's own application. A request to /cgi-bin/note?N stores the row N. */
-export const application = {
+const cgi = (script: string) => `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\n${script}\n`;
+
+/** The user's own application. A request to /cgi-bin/note?N stores the upload N and its row, and /cgi-bin/notes needs both. */
+const application = {
   Dockerfile: `FROM scratch
 COPY --from=postgres:17 / /
 COPY --from=busybox /bin/busybox /bin/
 RUN ln -s busybox /bin/httpd && ln -s busybox /bin/wget
 RUN ln -s /usr/lib/postgresql/*/bin/psql /usr/bin/psql
+RUN mkdir -p /app/uploads && chown 1000 /app/uploads
+USER 1000
+WORKDIR /app
+COPY --chmod=755 migrate schema.sql ./
 COPY --chmod=755 www /www
 STOPSIGNAL SIGKILL
-CMD ["sh", "-c", "until psql $DATABASE_URL -c 'create table if not exists notes (n int)'; do sleep 2; done & exec httpd -f -p 3000 -h /www"]\n`,
+CMD ["httpd", "-f", "-p", "3000", "-h", "/www"]\n`,
+  migrate: "#!/bin/sh\nexec psql $DATABASE_URL -v ON_ERROR_STOP=1 -f schema.sql\n",
+  "schema.sql": "create table if not exists notes (n int);\n",
   "www/health": "ok",
   "www/index.html": "first",
-  "www/cgi-bin/note": `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\npsql $DATABASE_URL -c "insert into notes values ($QUERY_STRING)"\n`,
-  "www/cgi-bin/notes": `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\npsql $DATABASE_URL -Atc "select n from notes"\n`,
+  "www/cgi-bin/note": cgi(
+    'echo $QUERY_STRING >/app/uploads/$QUERY_STRING && psql $DATABASE_URL -c "insert into notes values ($QUERY_STRING)"',
+  ),
+  "www/cgi-bin/notes": cgi('cd /app/uploads && cat /dev/null $(psql $DATABASE_URL -Atc "select n from notes")'),
+};
+
+/** The files of the project, by their paths. */
+export const shopProject = () => ({
+  ...application,
+  "pg-dump.yml": readPage("examples/pg-dump.yml"),
+  "compose.yaml": blockUnder("3.", "yaml"),
+  ".env": blockUnder("3.", "ini"),
+});
+
+/** A release whose requests fail unless its migration has run. */
+export const secondRelease = {
+  "schema.sql": `${application["schema.sql"]}alter table notes add if not exists author text;\n`,
+  "www/cgi-bin/note": application["www/cgi-bin/note"].replace("values ($QUERY_STRING", "values ($QUERY_STRING, 'anna'"),
+  "www/index.html": "second",
 };
 
 export async function openShop(held: AsyncDisposableStack, subnet: string, certificateSeconds?: number) {
@@ -44,7 +72,7 @@ export async function openShop(held: AsyncDisposableStack, subnet: string, certi
   const standIns: [string | RegExp, string][] = [
     ["<this repository>", "file:///srv/skein"],
     // The laptop has no engine with which to build the package. test/host/images.ts covers that.
-    [/skein hosts \w+/g, "$& --package /srv/packages"],
+    [/skein hosts (add|upgrade)/g, "$& --package /srv/packages"],
     ["skein https enable", `$& --acme-directory ${pebble.directory} --acme-ca /srv/ca.pem`],
     ["YOUR-EMAIL", "ops@shop.test"],
     ["https://s3.example.com/BUCKET", bucket],
@@ -104,13 +132,7 @@ export async function openShop(held: AsyncDisposableStack, subnet: string, certi
     );
   }
 
-  const files = {
-    ...application,
-    "pg-dump.yml": readPage("examples/pg-dump.yml"),
-    "compose.yaml": blockUnder("3.", "yaml"),
-    ".env": withStandIns(blockUnder("3.", "ini")),
-  };
-  for (const [path, text] of Object.entries(files)) laptop.write(`shop/${path}`, text);
+  for (const [path, text] of Object.entries(shopProject())) laptop.write(`shop/${path}`, withStandIns(text));
   return {
     ...world,
     servers,

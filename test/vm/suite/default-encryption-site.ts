@@ -10,13 +10,12 @@ import { parse, stringify } from "yaml";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { runCommand } from "../../../src/lab/process.ts";
 import { dumpImagesArchive } from "../../support/dump-images.ts";
-import { readPage } from "../../support/guide.ts";
 import { serveNames, startPebble } from "../../support/https/authority.ts";
 import { skeinOk, Visitor } from "../../support/https/client.ts";
 import { httpsArchive } from "../../support/https/images.ts";
 import { TestLab } from "../../support/lab.ts";
 import { runLines } from "../../support/printed-commands.ts";
-import { application, blockUnder, DOMAIN } from "../../support/rented/shop.ts";
+import { blockUnder, DOMAIN, shopProject } from "../../support/rented/shop.ts";
 import { despiteErrors, eventually } from "../../support/wait.ts";
 import { assertEncrypted, Wire } from "../wire.ts";
 
@@ -27,15 +26,10 @@ const settings = { "swarm-default-encryption": "wireguard" };
 /** The application and the database are kept apart, so that their traffic crosses the link. */
 function writeProject(dir: string): void {
   const project = parse(blockUnder("3.", "yaml"));
-  const { app, db } = project.services;
+  const { app, migrate, db } = project.services;
   app.deploy = { ...app.deploy, replicas: 1, placement: { constraints: ["node.role==manager"] } };
   db.deploy = { placement: { constraints: ["node.role==worker"] } };
-  const files = {
-    ...application,
-    "pg-dump.yml": readPage("examples/pg-dump.yml"),
-    "compose.yaml": stringify({ ...project, services: { app, db } }),
-    ".env": blockUnder("3.", "ini"),
-  };
+  const files = { ...shopProject(), "compose.yaml": stringify({ ...project, services: { app, migrate, db } }) };
   for (const [path, text] of Object.entries(files)) {
     mkdirSync(dirname(join(dir, path)), { recursive: true });
     writeFileSync(join(dir, path), text);
