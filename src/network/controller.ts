@@ -15,7 +15,7 @@ import { encryptionMethods } from "./datapath/encryption.ts";
 import { explain } from "./plan/explain.ts";
 import { attachedTo } from "./plan/inputs.ts";
 import { Restore } from "./restore.ts";
-import { busyConnections, isListening } from "./sandboxes/connections.ts";
+import { busyConnections, closedPorts } from "./sandboxes/connections.ts";
 import { hasTrafficWith, serviceAddresses, sharesSlot } from "./sandboxes/siblings.ts";
 import { hasSubstitute } from "./sandboxes/substitutes.ts";
 import { type Activity, GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "./state.ts";
@@ -281,9 +281,9 @@ class Controller implements NetworkController {
     return [...new Set(silent.flat())];
   }
 
-  isListening(sandboxId: string, ports: readonly number[]): boolean {
+  closedPorts(sandboxId: string, ports: readonly number[]): number[] {
     const ns = this.#nsOf(sandboxId);
-    return isListening(ns ? tcpListeners(ns) : [], ports);
+    return closedPorts(ns ? tcpListeners(ns) : [], ports);
   }
 
   busyConnections(sandboxId: string): number {

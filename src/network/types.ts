@@ -352,8 +352,8 @@ export interface NetworkController extends AsyncDisposable {
    * the gossip names of the Skein nodes that did not acknowledge.
    */
   acknowledged(sandboxId: string, signal?: AbortSignal): Promise<string[]>;
-  /** Whether programs in the sandbox listen on these TCP ports at a non-loopback address. */
-  isListening(sandboxId: string, ports: readonly number[]): boolean;
+  /** Returns those of the TCP ports on which no program in the sandbox listens at a non-loopback address. */
+  closedPorts(sandboxId: string, ports: readonly number[]): number[];
   /** The number of inbound connections that are in use, other than those from its own service. */
   busyConnections(sandboxId: string): number;
   /** Whether the sandbox has a TCP listener or a UDP server on a non-loopback address. */

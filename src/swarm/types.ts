@@ -110,8 +110,15 @@ export interface TaskController {
   /**
    * Resolves when running, and healthy where there is a health check. If the process exits before that, resolves with
    * "completed" on a clean exit and throws `TaskFailed` otherwise. Meanwhile it reports the result of a failing check.
+   * It also waits until the task listens on `awaitedPorts`, which may change during the call.
    */
-  start(signal: AbortSignal, report?: (failingCheck: string) => void): Promise<"completed" | undefined> | Promise<void>;
+  start(
+    signal: AbortSignal,
+    report?: (failingCheck: string) => void,
+    awaitedPorts?: () => readonly number[],
+  ): Promise<"completed" | undefined> | Promise<void>;
+  /** Returns those of the TCP ports on which the task does not listen. It may be called during any step. */
+  closedPorts?(ports: readonly number[]): number[];
   /**
    * Resolves on a clean exit, and throws `TaskFailed` otherwise. Before that, it calls `setEnding` with true as soon as
    * the task stops working, and with false if the task continues after all.

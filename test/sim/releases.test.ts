@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
+import { taskError } from "../../src/swarm/status/service-status.ts";
 import { isUp, isWanted } from "./invariants/observer.ts";
 import { releaseIn, zoneOf } from "./invariants/specs.ts";
 import { inject } from "./scenario/faults.ts";
@@ -514,5 +515,84 @@ scenario(
     await world.release({}, 125);
     const pending = world.tasks.find((task) => !isUp(task));
     assert.match(pending?.status?.err ?? "", /^waiting for an earlier task to stop on node /);
+  },
+);
+
+const server = { startFirst: true, port: "ingress", network: true } as const;
+const errorsOf = (world: ReleaseWorld) => world.cluster.view.tasksOfService(world.service.id).map(taskError).join("\n");
+
+for (const [name, definition] of Object.entries({
+  "a published port": server,
+  "a host port": { startFirst: true, port: "host" },
+  "an exposed port": { startFirst: true, network: true, label: "skein.expose=8000-8001" },
+} as const)) {
+  scenario(`a task serves until its successor listens on ${name}`, definition, async (world) => {
+    await world.release({ program: "slow to start" }, 20);
+    assert.equal(world.original.length, 1);
+    assert.match(errorsOf(world), /waiting until it listens on (port 80|ports 8000, 8001),/);
+    await world.pass(20);
+    assert.deepEqual([world.original.length, world.message], [0, "update completed"]);
+  });
+}
+
+for (const onFailure of [undefined, "rollback"] as const) {
+  const definition = { ...server, ...(onFailure && { onFailure }) };
+  scenario(
+    `a successor that never listens fails after five minutes (${onFailure ?? "pause"})`,
+    definition,
+    async (world) => {
+      const [first] = world.original;
+      await world.release({ neverListens: true }, 100);
+      inject(world.cluster, { fault: "leader change" });
+      await world.pass(190);
+      assert.doesNotMatch(errorsOf(world), /five minutes/);
+      await world.pass(40);
+      assert.match(errorsOf(world), /did not listen on port 80 within five minutes/);
+      assert.match(world.message, onFailure ? /^rollback completed/ : /^update paused/);
+      assert.deepEqual(
+        world.tasks.filter(isUp).map(({ id }) => id),
+        [first?.id],
+      );
+    },
+  );
+}
+
+scenario(
+  "a successor waits for no port that its predecessor has closed",
+  { ...server, neverListens: true },
+  async (world) => {
+    const [{ id = "", status } = {}] = world.original;
+    await world.release({}, 3);
+    assert.partialDeepStrictEqual(world.cluster.view.get("task", id)?.status, {
+      closedPorts: [80],
+      appliedAt: status?.appliedAt,
+    });
+    await world.pass(20);
+    assert.deepEqual([world.original.length, world.message], [0, "update completed"]);
+  },
+);
+
+scenario("a successor stops waiting once its predecessor has ended", server, async (world) => {
+  await world.release({ neverListens: true });
+  await world.crash();
+  assert.deepEqual([world.original.length, world.tasks.filter(isUp).length], [0, 1]);
+});
+
+scenario("a rollback ends the wait for a successor's ports", server, async (world) => {
+  const [first] = world.original;
+  await world.release({ neverListens: true });
+  await world.perform(rollback);
+  assert.deepEqual(
+    world.tasks.map(({ id }) => id),
+    [first?.id],
+  );
+});
+
+scenario(
+  "a successor on the host's network waits for no port",
+  { startFirst: true, network: "host", label: "skein.expose=80" },
+  async (world) => {
+    await world.release({ neverListens: true });
+    assert.equal(world.original.length, 0);
   },
 );

@@ -50,7 +50,9 @@ import {
   announce,
   announceStarting,
   announceWhenReady,
+  awaitPredecessorPorts,
   boundHostPorts,
+  closedPortsOf,
   hasServiceDiscovery,
   type TrafficHost,
   withdraw,
@@ -199,7 +201,11 @@ export class ContainerController implements TaskController {
     return state && mountStatus(this.#task, this.#spec, await this.#host.containers.mounts(state.id));
   }
 
-  async start(signal: AbortSignal, report?: (failingCheck: string) => void): Promise<"completed" | undefined> {
+  async start(
+    signal: AbortSignal,
+    report: (failingCheck: string) => void = () => {},
+    awaitedPorts: () => readonly number[] = () => [],
+  ): Promise<"completed" | undefined> {
     const { containers, networks } = this.#host;
     const before = this.#state();
     if (!before) throw new TaskFailed(`No such container: ${this.#name}`);
@@ -216,6 +222,9 @@ export class ContainerController implements TaskController {
     }
     do {
       await this.#healthy(signal, report);
+      const starting = { id: before.id, isRunning: () => this.isRunning(), awaitedPorts, report };
+      const failure = await awaitPredecessorPorts(this.#host, this.#task, starting, signal);
+      if (failure) await this.#stopFor(failure, signal);
       if (hasServiceDiscovery(this.#task) && this.isRunning())
         await announceWhenReady(this.#host, this.#task, before.id, () => this.isRunning(), signal);
       this.#isAdmitted = true;
@@ -240,7 +249,7 @@ export class ContainerController implements TaskController {
   }
 
   /** Resolves when the container is healthy, has no health check, or has exited. */
-  async #healthy(signal: AbortSignal, report?: (failingCheck: string) => void): Promise<void> {
+  async #healthy(signal: AbortSignal, report: (failingCheck: string) => void): Promise<void> {
     const health = this.#state()?.health;
     if (health === undefined || health === "healthy") return;
     if (health === "starting") await announceStarting(this.#host, this.#task, this.#containerId);
@@ -249,7 +258,7 @@ export class ContainerController implements TaskController {
       () => this.#state(),
       (probe) => {
         try {
-          report?.(probeResult(probe, secretTexts(this.#secrets(), this.#spec.env)));
+          report(probeResult(probe, secretTexts(this.#secrets(), this.#spec.env)));
         } catch (error) {
           // Output is left out unless the task's secrets can be redacted from it.
           this.#host.log.debug("failed to report a health check's output", { error });
@@ -257,7 +266,9 @@ export class ContainerController implements TaskController {
       },
     );
     this.#neverPassed = (await this.#verdict(() => true, signal)) === "unhealthy";
-    if (this.#neverPassed) await this.#stopUnhealthy(signal);
+    if (!this.#neverPassed) return;
+    this.#markUnhealthy();
+    await this.#stopFor(UNHEALTHY, signal);
   }
 
   #verdict(accepts: (verdict: Verdict) => boolean, signal: AbortSignal): Promise<Verdict> {
@@ -265,11 +276,16 @@ export class ContainerController implements TaskController {
     return verdict(this.#host.events, this.#containerId, () => this.#state(), accepts, own);
   }
 
-  /** Stops an unhealthy container and fails the task with that reason. */
-  async #stopUnhealthy(signal: AbortSignal): Promise<void> {
-    this.#markUnhealthy();
+  /** Stops the container and fails the task with this cause. */
+  async #stopFor(cause: string, signal: AbortSignal): Promise<void> {
+    this.#cause = cause;
     await this.shutdown(signal);
-    throw await this.#failure(this.#state()?.exitCode ?? 0, UNHEALTHY);
+    throw await this.#failure(this.#state()?.exitCode ?? 0, cause);
+  }
+
+  closedPorts(ports: readonly number[]): number[] {
+    const state = ports.length > 0 ? this.#find() : undefined;
+    return state ? closedPortsOf(this.#host, state.id, ports) : [];
   }
 
   #markUnhealthy(): void {

@@ -12,12 +12,12 @@ import {
   PortConfig_PublishMode,
   PortConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { domainLabels } from "../../base/net/https-labels.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NetworkController } from "../../network/types.ts";
 import { isComposeTask } from "../../swarm/specs/compose-services.ts";
+import { servedPorts } from "../../swarm/specs/served-ports.ts";
 import { isStateful } from "../../swarm/volumes/storage.ts";
 import type { Containers } from "../types.ts";
 import { isPredefined } from "./network-spec.ts";
@@ -28,7 +28,7 @@ export interface TrafficHost {
   readonly network: Pick<
     NetworkController,
     | "acknowledged"
-    | "isListening"
+    | "closedPorts"
     | "busyConnections"
     | "hasListener"
     | "hasPeers"
@@ -42,10 +42,13 @@ export interface TrafficHost {
 
 /** How long to wait for a task to listen on its published ports before adding it to the load balancers anyway. */
 const LISTEN_TIMEOUT_MS = 5_000;
+/** How long a task may take to listen on the ports on which its predecessor serves. */
+const SUCCESSOR_TIMEOUT_MS = 300_000;
+const MAX_SHOWN_PORTS = 5;
 /** The poll interval for sockets and connections. */
 const POLL_INTERVAL_MS = 50;
-/** The poll interval during a long drain: each poll walks the machine's socket table. */
-const DRAIN_POLL_MS = 200;
+/** The poll interval during a long drain or start: each poll walks the machine's socket table. */
+const SLOW_POLL_MS = 200;
 /**
  * A withdrawn task must be idle for this many consecutive polls before it stops, because packets may still be in
  * flight.
@@ -164,37 +167,73 @@ async function drain(
     return hasState ? briefMs : Math.min(CLUSTER_MS, graceMs);
   }
 
-  while (elapsed() < briefMs && isRunning()) await sleep(clock, Math.min(DRAIN_POLL_MS, briefMs - elapsed()), signal);
+  while (elapsed() < briefMs && isRunning()) await sleep(clock, Math.min(SLOW_POLL_MS, briefMs - elapsed()), signal);
   for (let quiet = 0; isRunning(); ) {
     const leftMs = limitMs() - elapsed();
     if (leftMs <= 0) return;
     quiet = elapsed() < cachedMs || network.busyConnections(id) > 0 ? 0 : quiet + 1;
     if (quiet === IDLE_POLLS) return;
-    await sleep(clock, Math.min(quiet > 0 ? POLL_INTERVAL_MS : DRAIN_POLL_MS, leftMs), signal);
+    await sleep(clock, Math.min(quiet > 0 ? POLL_INTERVAL_MS : SLOW_POLL_MS, leftMs), signal);
   }
 }
 
 /** Waits until the task listens on its published TCP ports and those of its domains, but not for ever. */
 async function listening(
-  { clock, network, log }: TrafficHost,
+  host: TrafficHost,
   task: Task,
   id: string,
   isRunning: () => boolean,
   signal: AbortSignal,
 ): Promise<void> {
-  const ports = (task.endpoint?.ports ?? [])
-    .filter(({ protocol, targetPort }) => protocol === PortConfig_Protocol.TCP && targetPort > 0)
-    .map(({ targetPort }) => targetPort)
-    .concat(domainLabels(task.serviceAnnotations?.labels).map(({ port }) => port));
-  if (ports.length === 0) return;
-  const until = clock.steady() + LISTEN_TIMEOUT_MS;
+  const ports = servedPorts(task);
+  const until = host.clock.steady() + LISTEN_TIMEOUT_MS;
+  while (closedPortsOf(host, id, ports).length > 0 && host.clock.steady() < until && isRunning())
+    await sleep(host.clock, POLL_INTERVAL_MS, signal);
+}
+
+/** If the check fails, the ports count as open, so that it holds up no task. */
+export function closedPortsOf({ network, log }: TrafficHost, id: string, ports: readonly number[]): number[] {
   try {
-    while (!network.isListening(id, ports) && clock.steady() < until && isRunning())
-      await sleep(clock, POLL_INTERVAL_MS, signal);
+    return ports.length > 0 ? network.closedPorts(id, ports) : [];
   } catch (error) {
-    if (signal.aborted) throw error;
-    log.warn("failed to check whether a task is listening; announcing it immediately", { error: messageOf(error) });
+    log.warn("failed to check whether a task is listening; assuming that it is", { error: messageOf(error) });
+    return [];
   }
+}
+
+interface StartingContainer {
+  readonly id: string;
+  readonly isRunning: () => boolean;
+  /** The ports on which the predecessor serves. */
+  readonly awaitedPorts: () => readonly number[];
+  readonly report: (wait: string) => void;
+}
+
+/** Waits until the container listens where its predecessor does, or has exited. Returns why it has failed, if it has. */
+export async function awaitPredecessorPorts(
+  host: TrafficHost,
+  task: Task,
+  { id, isRunning, awaitedPorts, report }: StartingContainer,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  const began = host.clock.steady();
+  for (let isAnnounced = false; isRunning(); isAnnounced = true) {
+    const closed = closedPortsOf(host, id, awaitedPorts());
+    if (closed.length === 0) break;
+    const shown = `${closed.slice(0, MAX_SHOWN_PORTS).join(", ")}${closed.length > MAX_SHOWN_PORTS ? ", …" : ""}`;
+    const ports = `${closed.length > 1 ? "ports" : "port"} ${shown}`;
+    const waitedMs = host.clock.steady() - began;
+    if (waitedMs >= SUCCESSOR_TIMEOUT_MS)
+      return (
+        `it did not listen on ${ports} within five minutes, as the task that it replaces does; ` +
+        "it must listen on more than loopback, and needs the order stop-first if it waits for that task"
+      );
+    if (!isAnnounced) await announceStarting(host, task, id);
+    const isSlow = waitedMs >= LISTEN_TIMEOUT_MS;
+    if (isSlow) report(`waiting until it listens on ${ports}, as the task that it replaces does`);
+    await sleep(host.clock, isSlow ? SLOW_POLL_MS : POLL_INTERVAL_MS, signal);
+  }
+  return undefined;
 }
 
 /** Waits until the other nodes have applied the task's new activity. */

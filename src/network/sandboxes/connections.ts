@@ -7,12 +7,12 @@ import type { TcpSocket } from "../../kernel/types.ts";
 /** A connection is idle after this long without data, unless a response is pending. */
 const QUIET_MS = 2_000;
 
-/** Whether every port has a listener on a non-loopback address. */
-export function isListening(sockets: readonly TcpSocket[], ports: readonly number[]): boolean {
+/** Returns the ports that have no listener on a non-loopback address. */
+export function closedPorts(sockets: readonly TcpSocket[], ports: readonly number[]): number[] {
   const open = new Set(
     sockets.filter((socket) => socket.state === "listen" && !socket.loopback).map((socket) => socket.localPort),
   );
-  return ports.every((port) => open.has(port));
+  return ports.filter((port) => !open.has(port));
 }
 
 /** Returns the client connections to this sandbox's listeners. */

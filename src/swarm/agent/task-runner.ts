@@ -17,6 +17,8 @@ import { isTerminal, nextStep, type Outcome, settle, type TaskStep } from "./tra
 
 /** The delay before a transient error is retried. */
 const RETRY_MS = 1000;
+/** How often a task's ports are checked while it has a successor. */
+const PORT_POLL_MS = 1000;
 
 export interface TaskRunnerOptions {
   readonly task: Task;
@@ -48,6 +50,7 @@ export class TaskRunner {
   #stoppingSince: number | undefined;
   /** Set once `remove` has shut the task down. The status does not show that, because `remove` reports no state. */
   #removed = false;
+  #stopPortPoll: (() => void) | undefined;
 
   constructor(options: TaskRunnerOptions) {
     this.#options = options;
@@ -56,6 +59,7 @@ export class TaskRunner {
     this.#loop = this.#run();
     void this.#relabel();
     void this.#completeStatus();
+    queueMicrotask(() => this.#reportClosedPorts());
   }
 
   /** The task with its local status. */
@@ -82,6 +86,9 @@ export class TaskRunner {
 
   /** Applies a new version of the task from the managers. The local status remains authoritative. */
   update(task: Task): void {
+    // These lists interrupt no step.
+    this.#task = { ...this.#task, awaitedPorts: task.awaitedPorts, successorPorts: task.successorPorts };
+    this.#reportClosedPorts();
     const mine = this.#task;
     if (task.desiredState < mine.desiredState) {
       this.#options.log.error("ignoring a task update that lowers the desired state", {
@@ -161,9 +168,25 @@ export class TaskRunner {
     if (isNew && !this.#closing.signal.aborted) this.#options.report(this.#task);
   }
 
+  /** Reports on which of its successor's ports the task does not listen, for as long as it has a successor. */
+  #reportClosedPorts(): void {
+    const { clock, report } = this.#options;
+    const { successorPorts } = this.#task;
+    const before = status(this.#task);
+    this.#stopPortPoll?.();
+    this.#stopPortPoll = undefined;
+    if (before.state !== TaskState.RUNNING || this.#closing.signal.aborted) return;
+    if (successorPorts.length > 0) this.#stopPortPoll = clock.after(PORT_POLL_MS, () => this.#reportClosedPorts());
+    const closedPorts = this.controller.closedPorts?.(successorPorts) ?? [];
+    if (isDeepStrictEqual(closedPorts, before.closedPorts)) return;
+    this.#task = { ...this.#task, status: { ...before, closedPorts } };
+    report(this.#task);
+  }
+
   /** Stops driving the task and leaves it as it is, for agent shutdown. */
   async stop(): Promise<void> {
     this.#closing.abort(new Error("the agent is stopping"));
+    this.#stopPortPoll?.();
     this.#changed.resolve();
     await this.#loop;
   }
@@ -247,7 +270,11 @@ export class TaskRunner {
         if (hold !== undefined) return { kind: "held", error: hold };
       }
       const result = await (step.call === "start"
-        ? this.controller.start(signal, (result) => this.#setFailingCheck(result))
+        ? this.controller.start(
+            signal,
+            (result) => this.#setFailingCheck(result),
+            () => this.#task.awaitedPorts,
+          )
         : this.controller[step.call](signal, (ending) => this.#setEnding(ending)));
       if (step.call === "prepare") {
         await orAbort(this.#inspectMounts(), signal);

@@ -141,6 +141,7 @@ function moved(
     err: change.err ?? status.err,
     held: false,
     failingCheck: "",
+    closedPorts: [],
     timestamp: timestampFromMs(at.nowMs),
   };
   if (next.state < status.state) throw new Error(`task state would go back from ${status.state} to ${next.state}`);

@@ -94,3 +94,7 @@ export const createdAt = (task: Task) => timestampMs(task.meta?.createdAt);
 
 /** Oldest first. */
 export const byAge = (a: Task, b: Task) => createdAt(a) - createdAt(b) || (a.id < b.id ? -1 : 1);
+
+/** Two tasks there compete for their ports, so a successor may be waiting for its predecessor to stop. */
+export const usesHostNetwork = ({ networks }: Task): boolean =>
+  networks.some(({ network }) => network?.spec?.driverConfig?.name === "host");

@@ -84,6 +84,9 @@ export const featureTable = {
   "service-pin": {
     help: "as a manager, honours `skein service pin`",
   },
+  "port-wait": {
+    help: "reports on which of its successor's ports a task does not listen; as a manager, has the successor wait for the others",
+  },
   "port-probe": {
     help: "sends and receives the probes that find blocked ports",
   },

@@ -148,7 +148,7 @@ function containersOf(machine: SimMachine, clock: Clock, events: Emitter<EngineE
   };
 }
 
-/** The kernel is not simulated: networks only exist, and every task is ready for its published ports. */
+/** The kernel is not simulated: networks only exist. */
 function networkOf(machine: SimMachine) {
   const networks = new Map<string, NetworkSpec>();
   const nothing = async () => {};
@@ -169,7 +169,6 @@ function networkOf(machine: SimMachine) {
     setLoadBalancers: nothing,
     acknowledged: async () => [],
     publishedPorts: () => [],
-    isListening: () => true,
   };
 }
 
@@ -182,6 +181,7 @@ function trafficOf(machine: SimMachine, running: () => SimContainer[]) {
     return running().filter((other) => other.id !== id && key(other) === key(get(id)));
   };
   return {
+    closedPorts: (id: string, ports: number[]) => (machine.hasListened(get(id), 0) ? [] : ports),
     hasListener: (id: string) => machine.programOf(get(id)).serves !== undefined,
     hasPeers: (id: string) => machine.programOf(get(id)).serves === "clients and peers",
     busyConnections: (id: string) => Number(machine.isBusy(get(id))),

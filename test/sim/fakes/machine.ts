@@ -21,6 +21,8 @@ export interface Program {
   readonly health?: { readonly atMs: number; readonly result: "healthy" | "unhealthy" } | undefined;
   /** If set, it listens, and its clients stay busy for 15 s after its withdrawal. */
   readonly serves?: "clients" | "clients and peers" | undefined;
+  /** When it opens its ports; by default at once. */
+  readonly listensAtMs?: number | undefined;
   readonly exit?: { readonly atMs: number; readonly code: number } | undefined;
 }
 
@@ -205,6 +207,13 @@ export class SimMachine {
     container.unlistedAt = activity === "active" ? undefined : (container.unlistedAt ?? this.#time.steady());
     if (activity === "active") this.events.emit({ action: "announce", container });
     else container.withdrawnAt = this.#time.steady();
+  }
+
+  /** Whether the container's ports have been open for this long. */
+  hasListened(container: SimContainer, forMs: number): boolean {
+    const { startedAt = Infinity, status } = container;
+    const { listensAtMs = 0 } = this.programOf(container);
+    return status === "running" && this.#time.steady() >= startedAt + listensAtMs + forMs;
   }
 
   isBusy({ withdrawnAt = Infinity }: SimContainer): boolean {

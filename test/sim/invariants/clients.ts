@@ -1,6 +1,7 @@
 /** What the clients of a task that is replaced can rely on. */
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
-import { type Invariant, isWanted, type Observer, taskName } from "./observer.ts";
+import { type Invariant, isUp, isWanted, type Observer, stateOf, taskName } from "./observer.ts";
 import { isStateful } from "./specs.ts";
 
 const DOCKER_MS = 2_000;
@@ -53,5 +54,26 @@ export const clientsFollowTheSuccessor: Invariant = (swarm, fail) =>
         fail(`${taskName(task)} does not supersede ${taskName(earlier)}`);
       if (generation.isFinal && isWanted(earlier))
         fail(`${taskName(earlier)} could not take over if ${taskName(task)} failed`);
+    }
+  });
+
+/** The time for a predecessor's report to reach its successor's node. */
+const REPORT_MS = 3_000;
+
+export const successorsListenFirst: Invariant = (swarm, fail) =>
+  swarm.onTask((task, old) => {
+    const container = swarm.containers.get(task.id);
+    if (!container || !isUp(task) || stateOf(old) === TaskState.RUNNING || !task.startFirst) return;
+    const { NetworkMode } = container.request.hostConfig;
+    if (!task.endpoint?.ports.length || NetworkMode === "host") return;
+    const hasListened = (own: SimContainer, ms: number) => swarm.cluster.host(own.host).machine.hasListened(own, ms);
+    if (container.status !== "running" || hasListened(container, 0)) return;
+    // A node that is cut off may count as down, and then its task does not count as serving.
+    if (swarm.cluster.faultyUntil + REPORT_MS >= (container.startedAt ?? 0)) return;
+    const sinceStartMs = swarm.now - (container.startedAt ?? 0);
+    for (const other of othersInSlot(swarm, container)) {
+      const earlier = swarm.view.get("task", other.taskId);
+      if (earlier && isUp(earlier) && hasListened(other, sinceStartMs + REPORT_MS))
+        fail(`${taskName(task)} is Running with closed ports, while ${taskName(earlier)} serves`);
     }
   });

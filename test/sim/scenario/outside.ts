@@ -3,7 +3,7 @@ import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { Program, SimContainer } from "../fakes/machine.ts";
 import type { Breakage, OutsideChange } from "./types.ts";
-import { fullName, type ProgramName, programs } from "./workload.ts";
+import { NEVER_LISTENS, fullName, type ProgramName, programs } from "./workload.ts";
 
 /** What decides how a process behaves. */
 interface Process {
@@ -75,6 +75,7 @@ export class Outside {
       stopMs: config.StopTimeout ? 3_600_000 : 800,
       serves: config.Cmd?.[1] as Program["serves"],
       ...this.#started.get(container),
+      ...(config.Env.includes(NEVER_LISTENS) && { listensAtMs: Infinity }),
     };
   }
 

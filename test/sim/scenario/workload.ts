@@ -10,6 +10,7 @@ export const stackLabels = { "com.docker.stack.namespace": STACK };
 /** The only host that has this path, and on which the program "works on one node" works. */
 export const special = { host: "w1", path: "/mnt/disk" };
 export const MISTYPED_TAG = "lastest";
+export const NEVER_LISTENS = "LISTENS=never";
 export const SECOND_NS = 1e9;
 
 export const serviceNames = ["a", "b", "c"] as const;
@@ -51,7 +52,7 @@ export const programs = {
   "quick one-shot": () => ({ exit: { atMs: 300, code: 0 } }),
   "slow one-shot": () => ({ exit: { atMs: 20_000, code: 0 } }),
   worker: () => ({ ...healthy, exit: { atMs: 8_000, code: 0 } }),
-  "slow to start": () => ({ health: { atMs: 25_000, result: "healthy" } }),
+  "slow to start": () => ({ health: { atMs: 25_000, result: "healthy" }, listensAtMs: 24_000 }),
   "never healthy": () => ({ health: { atMs: 9_000, result: "unhealthy" } }),
   "cannot start": () => ({ failsAt: "start" }),
   "works on one node": (host) => (host === special.host ? healthy : crashing),
@@ -147,6 +148,8 @@ export interface Definition extends Rollout {
   /** An overlay network, or the host's. */
   readonly network?: boolean | "host";
   readonly serves?: Program["serves"];
+  /** Its ports stay closed, whatever its program. Only scripted tests use this. */
+  readonly neverListens?: boolean;
   readonly secret?: boolean;
   /** `skein.placement.stay`. An edit removes the label with `null`. */
   readonly stay?: boolean | null;
@@ -162,7 +165,7 @@ export interface Definition extends Rollout {
   readonly after?: boolean;
   /** `skein.update.trial`. */
   readonly trial?: boolean;
-  readonly label?: (typeof otherLabels)[number];
+  readonly label?: (typeof otherLabels)[number] | `skein.expose=${string}`;
   /** An environment variable that each edit of the stack file changes. */
   readonly release?: number;
 }
@@ -275,7 +278,7 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
       ContainerSpec: {
         Image,
         Args: definition.serves ? [program, definition.serves] : [program],
-        Env: [`RELEASE=${definition.release ?? 0}`],
+        Env: [`RELEASE=${definition.release ?? 0}`, ...(definition.neverListens ? [NEVER_LISTENS] : [])],
         Mounts: Mounts.length > 0 && definition.readsHostPath ? [...Mounts, hostPath] : Mounts,
         StopGracePeriod: nanoseconds(grace),
         ...(definition.healthCheck && { Healthcheck: { Test: ["CMD", "check"] } }),

@@ -89,7 +89,7 @@ export class FakeHost {
         this.calls.push("acknowledged");
         return [];
       },
-      isListening: () => this.listening,
+      closedPorts: (_id: string, ports: readonly number[]) => (this.listening ? [] : [...ports]),
       busyConnections: () => this.busy,
       hasListener: () => this.listener || this.busy > 0,
       hasPeers: () => this.peers,

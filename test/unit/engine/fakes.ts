@@ -313,7 +313,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     setActivity: async () => {},
     acknowledged: async () => [],
     isSilent: () => undefined,
-    isListening: () => true,
+    closedPorts: () => [],
     busyConnections: () => 0,
     hasListener: () => false,
     hasPeers: () => false,

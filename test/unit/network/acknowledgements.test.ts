@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Gossip, NodeEvent } from "../../../src/gossip/types.ts";
 import { Acknowledgements, type BackendState } from "../../../src/network/discovery/acknowledgements.ts";
-import { busyConnections, isListening } from "../../../src/network/sandboxes/connections.ts";
+import { busyConnections, closedPorts } from "../../../src/network/sandboxes/connections.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** Nodes that deliver each other's messages, unless a message is dropped. */
@@ -143,7 +143,6 @@ test("connections: busy, idle, awaiting a response; non-loopback listeners", () 
   assert.equal(busy({ ...open, receiveQueue: 1 }, { ...open, sendQueue: 1 }), 2);
   assert.equal(busy({ ...open, localPort: 43210, sentMsAgo: 1 }), 0, "an outbound connection");
   assert.equal(busy({ ...open, loopback: true, sentMsAgo: 1 }), 0);
-  assert.equal(isListening([listener], [80]), true);
-  assert.equal(isListening([listener], [80, 443]), false);
-  assert.equal(isListening([{ ...listener, loopback: true }], [80]), false);
+  assert.deepEqual(closedPorts([listener], [80, 443]), [443]);
+  assert.deepEqual(closedPorts([{ ...listener, loopback: true }], [80]), [80]);
 });

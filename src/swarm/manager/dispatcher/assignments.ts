@@ -28,6 +28,7 @@ import { versionOf } from "../../store/objects.ts";
 import { isSkeinNode } from "../control/roles.ts";
 import { stateOf, isOver } from "../tasks.ts";
 import { visibleObject } from "../../store/internal-secrets.ts";
+import type { PortWait } from "./port-waits.ts";
 
 const { UPDATE, REMOVE } = AssignmentChange_AssignmentAction;
 
@@ -66,6 +67,9 @@ export class AssignmentSet {
   readonly #nodeId: string;
   readonly #mayBegin: (task: Task) => boolean;
   readonly #stackServicesOf: (task: Task) => StackService[];
+  readonly #portWaitOf: (task: Task) => PortWait | undefined;
+  /** By task: its wait for ports as it was last sent, if it has one. */
+  readonly #portWaits = new Map<string, PortWait>();
   #tasks = new Map<string, Task>();
   /** By task: the services of its stack as they were last sent, and all that were ever sent. */
   readonly #stackServices = new Map<string, Record<"sent" | "ever", StackService[]>>();
@@ -83,7 +87,9 @@ export class AssignmentSet {
     nodeId: string,
     mayBegin: (task: Task) => boolean = () => true,
     stackServicesOf: (task: Task) => StackService[] = () => [],
+    portWaitOf: (task: Task) => PortWait | undefined = () => undefined,
   ) {
+    this.#portWaitOf = portWaitOf;
     this.#stackServicesOf = stackServicesOf;
     this.#nodeId = nodeId;
     this.#mayBegin = mayBegin;
@@ -139,6 +145,7 @@ export class AssignmentSet {
       if (!sent) return [];
       this.#tasks.delete(id);
       this.#stackServices.delete(id);
+      this.#portWaits.delete(id);
       left.push(sent);
       return [change(REMOVE, { case: "task", value: create(TaskSchema, { id }) })];
     }
@@ -154,10 +161,16 @@ export class AssignmentSet {
       left.push(sent);
     }
     const hasNewNames = this.#followStack(store, task);
-    if (!sent || hasNewNames || !sameForAgent(sent, task)) {
+    const portWait = this.#portWaitOf(task);
+    const hasNewWait = !isDeepStrictEqual(portWait, this.#portWaits.get(id));
+    if (portWait) this.#portWaits.set(id, portWait);
+    else this.#portWaits.delete(id);
+    if (!sent || hasNewNames || hasNewWait || !sameForAgent(sent, task)) {
       const value = withKeptHostname(supportsIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task));
       const stackServices = this.#stackServices.get(id)?.sent;
-      changes.push(change(UPDATE, { case: "task", value: stackServices ? { ...value, stackServices } : value }));
+      changes.push(
+        change(UPDATE, { case: "task", value: { ...value, ...portWait, ...(stackServices && { stackServices }) } }),
+      );
     }
     return changes;
   }

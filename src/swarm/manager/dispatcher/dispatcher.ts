@@ -35,6 +35,7 @@ import { claimantOf, SessionClaims } from "./claims.ts";
 import { Feeds } from "./feeds.ts";
 import { type AgentSession, Heartbeats, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
+import { PortWaits } from "./port-waits.ts";
 import { ReportTimes } from "./report-times.ts";
 import { StackServices } from "./stack-services.ts";
 import { awaitingSession, isKnown, StatusWriter } from "./status.ts";
@@ -85,6 +86,7 @@ export class Dispatcher {
   readonly #sessionFeeds = new Feeds();
   readonly #assignmentFeeds = new Feeds();
   readonly #stackServices = new StackServices(() => this.#store.view);
+  readonly #portWaits: PortWaits;
   readonly #orphans = new Map<string, () => void>();
   readonly #closing = new AbortController();
   #wireguard: WireguardHosts | undefined;
@@ -118,6 +120,7 @@ export class Dispatcher {
         }),
       managerId,
     );
+    this.#portWaits = new PortWaits(store.view);
     this.#budget = new WriteBudget(clock);
     this.#records = new NodeRecords(store, clock, log);
     this.#claims = new SessionClaims({
@@ -365,7 +368,12 @@ export class Dispatcher {
       );
       return false;
     };
-    const set = new AssignmentSet(nodeId, mayBegin, (task) => this.#stackServices.of(task));
+    const set = new AssignmentSet(
+      nodeId,
+      mayBegin,
+      (task) => this.#stackServices.of(task),
+      (task) => this.#portWaits.of(task),
+    );
     try {
       // The first message must be complete: a node stops every task that it does not list.
       while (!this.#store.view.tasksOfNode(nodeId).every(mayBegin)) if (!(await feed.next(signal))) break;
@@ -398,6 +406,7 @@ export class Dispatcher {
 
   #onCommit(changes: StoreChange[]): void {
     this.#followWireguard(changes);
+    for (const task of this.#portWaits.changed(changes, this.#store.view)) this.#markTask(task.nodeId, task.id);
     for (const change of changes) {
       switch (change.kind) {
         case "task": {

@@ -119,6 +119,11 @@ export class StatusWriter {
       store.batch(reports, (tx, [id, report]) => {
         const task = tx.get("task", id);
         if (!task || report.state < (task.status?.state ?? TaskState.NEW) || isKnown(task, report)) return;
+        // The age of a running task counts from `appliedAt`, which a report of its ports must not reset.
+        if (task.status && isKnown(task, { ...report, closedPorts: task.status.closedPorts })) {
+          tx.update("task", { ...task, status: { ...task.status, closedPorts: report.closedPorts } });
+          return;
+        }
         const status = { ...report, appliedBy: managerId, appliedAt: timestampFromMs(clock.now()) };
         tx.update("task", { ...task, status });
         recordTaskStatus(tx, task, { ...task, status }, clock.now());

@@ -7,7 +7,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import { isStateful } from "../../../volumes/storage.ts";
 import { blockedUpdateWait, dataWait } from "../../data/planning.ts";
-import { isDesiredRunning, isGlobal, isLost, isOver, isRefused, stateOf } from "../../tasks.ts";
+import { isDesiredRunning, isGlobal, isLost, isOver, isRefused, stateOf, usesHostNetwork } from "../../tasks.ts";
 import { hasWorkedFor, type OrchestratorInputs } from "../inputs.ts";
 import { mayStillRun } from "../moves/failover.ts";
 import { isOutdated, isUp, updateObstacle, updateOf } from "../slots/causes.ts";
@@ -65,10 +65,6 @@ export function withBatchRetried(slots: Slot[], world: OrchestratorInputs): Slot
 
 /** Whether the scheduler finds no node for the task, and its slot had no node before the update either. */
 export const isStillUnplaced = (task: Task): boolean => task.displaces === false && isRefused(task);
-
-/** Two tasks there compete for their ports, so the successor may be waiting for its predecessor to stop. */
-const usesHostNetwork = ({ networks }: Task): boolean =>
-  networks.some(({ network }) => network?.spec?.driverConfig?.name === "host");
 
 /** Whether the handover of a start-first update waits, because the running successor may yet crash. */
 export function overlapsInTrial({ current, successor, cause }: OccupiedSlot, world: OrchestratorInputs): boolean {
