@@ -1,32 +1,25 @@
 /** `skein wait`: waits until a deploy has succeeded or failed, explains a failure, and sets the exit status. */
 import { Command, InvalidArgumentError } from "commander";
-import { call, type EngineAddress, EngineRefusal, formatAddress, sendRequest } from "../base/engine-client.ts";
+import type { LastLines } from "../api/swarm/last-lines.ts";
+import { call, type EngineAddress, EngineRefusal, formatAddress } from "../base/engine-client.ts";
 import { invalid, messageOf, SkeinError } from "../base/errors.ts";
 import { printableLine, withPrintableLines } from "../base/quoting.ts";
 import { systemClock } from "../base/time/clock.ts";
 import { parseDuration } from "../base/time/duration.ts";
-import { OutputCutter } from "../console/container-logs.ts";
 import type { Finding } from "../diagnostics/health/types.ts";
 import type { NamedVerdict, VerdictList } from "../diagnostics/rows/types.ts";
 import { servingText } from "../diagnostics/rows/verdict-text.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { type OutputFlags, printJson, report } from "./follow.ts";
 import { type ReleaseOutcome, watchRelease } from "./release-watch.ts";
-import { TRACE_SEARCH_LINES, tailWithError } from "../base/stack-trace.ts";
 import { withoutLogLines, withoutOutput } from "../engine/swarm/failure-reason.ts";
-
-const LOG_LINES = 20;
-/** The timeout for reading a failed task's log. Its node may be down. */
-const LOG_TIMEOUT_MS = 10_000;
 
 export interface WaitFlags extends OutputFlags {
   /** In milliseconds. */
   readonly timeout?: number;
 }
 
-interface ReportedService extends NamedVerdict {
-  readonly lastLines?: readonly string[];
-  readonly logError?: string;
+interface ReportedService extends NamedVerdict, Partial<LastLines> {
   /** About published ports that refuse connections. They do not change the result. */
   readonly warnings?: readonly string[];
 }
@@ -63,16 +56,13 @@ export async function readVerdicts(target: EngineAddress, name: string): Promise
 
 async function withLastLines(target: EngineAddress, service: NamedVerdict): Promise<ReportedService> {
   if (!service.failedTask) return service;
-  const path = `/tasks/${encodeURIComponent(service.failedTask)}/logs?stdout=1&stderr=1&tail=${TRACE_SEARCH_LINES}`;
-  const lastLines: string[] = [];
+  const path = `/skein/v1/tasks/${encodeURIComponent(service.failedTask)}/last-lines`;
   try {
-    const response = await sendRequest(target, { path, signal: AbortSignal.timeout(LOG_TIMEOUT_MS) });
-    const cutter = new OutputCutter(String(response.headers["content-type"]).includes("multiplexed"));
-    for await (const part of response) lastLines.push(...cutter.add(part).map(({ text }) => text));
-    const { error, tail } = tailWithError(lastLines, LOG_LINES);
-    return { ...service, lastLines: [...error, ...tail] };
+    return { ...service, ...((await call(target, { path })) as LastLines) };
   } catch (error) {
-    return { ...service, lastLines: lastLines.slice(-LOG_LINES), logError: messageOf(error) };
+    // An earlier manager lacks the route. The reason then shows the lines that the task's node has redacted.
+    const isUnsupported = error instanceof EngineRefusal && error.message.includes("page not found");
+    return { ...service, lastLines: [], ...(!isUnsupported && { logError: messageOf(error) }) };
   }
 }
 

@@ -13,7 +13,8 @@ import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, type SwarmApi, swarmRoute } from "./lookup.ts";
+import { lastLinesOf } from "./last-lines.ts";
+import { controlOf, findTask, type SwarmApi, swarmRoute } from "./lookup.ts";
 
 /** The shortest accepted ID prefix, as `docker service ls` shows it. A mistyped name could match a shorter one. */
 const SHORT_ID_LENGTH = 12;
@@ -43,5 +44,10 @@ export function verdictRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("GET", "/skein/v1/verdicts/:name", ({ params }) =>
       json(listVerdicts(controlOf(api), params.name, systemClock.now()) satisfies VerdictList),
     ),
+    // The last lines of a task's log, without its secrets and the passwords in its variables.
+    swarmRoute("GET", "/skein/v1/tasks/:id/last-lines", async ({ params }) => {
+      const control = controlOf(api);
+      return json(await lastLinesOf(control, findTask(control, params.id)));
+    }),
   ];
 }
