@@ -1,4 +1,7 @@
 /** The routes of `docker volume` (/volumes). */
+import { projectOfVolume } from "../base/compose-names.ts";
+import { forbidden } from "../base/errors.ts";
+import { dict, str } from "../base/go-json.ts";
 import { volumeCreate } from "../engine/request-schemas.ts";
 import type { Engine } from "../engine/types.ts";
 import { empty, json } from "./http/reply.ts";
@@ -21,6 +24,13 @@ export function volumeRoutes(engine: Engine): ApiRoute[] {
     route("DELETE", "/volumes/:name", async ({ params, query }) => {
       await volumes.remove(params.name, query.bool("force"));
       return empty();
+    }),
+    // Deletes a volume for `skein compose down`, unless it is in use or another project has created it.
+    remoteRoute("DELETE", "/skein/v1/projects/:project/volumes/:name", async ({ params }) => {
+      const owner = projectOfVolume(dict(str)((await volumes.inspect(params.name)).Labels, "Labels")) ?? params.project;
+      if (owner !== params.project) throw forbidden(`the volume ${params.name} belongs to the project ${owner}`);
+      await volumes.remove(params.name, false);
+      return json({});
     }),
   ];
 }

@@ -3,6 +3,7 @@
  * their objects by these names, so the algorithms must never change.
  */
 import { createHash } from "node:crypto";
+import { STACK_LABEL } from "./policy/identity.ts";
 
 const MAX_LENGTH = 63;
 const HASH_LENGTH = 8;
@@ -24,3 +25,7 @@ export function stackServiceKey(project: { readonly name: string }, name: string
 
 /** The name depends on nothing else, so projects that share a network under Compose also share it on the swarm. */
 export const swarmNetworkName = (name: string): string => (isSwarmName(name) ? name : hashedName(name, MAX_LENGTH));
+
+/** The stack or the Compose project that has created a volume with these labels. */
+export const projectOfVolume = (labels: Readonly<Record<string, string>>): string | undefined =>
+  labels[STACK_LABEL] ?? labels["com.docker.compose.project"];

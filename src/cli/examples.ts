@@ -114,6 +114,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein compose stop": ["skein compose stop", "skein compose stop -t 60 db"],
   "skein compose start": ["skein compose start", "skein compose start db"],
   "skein compose restart": ["skein compose restart web"],
+  "skein compose down": ["skein compose down", "skein compose down --volumes --yes"],
   "skein job stop": ["skein job stop shop_backup"],
   "skein old-copy": ["skein old-copy ls", "skein old-copy rm 7k2m9xq4vb1c"],
   "skein old-copy ls": ["skein old-copy ls", "skein old-copy ls --json"],

@@ -3,6 +3,7 @@ import { Command, InvalidArgumentError, Option } from "commander";
 import { invalid } from "../../base/errors.ts";
 import type { ComposeFlags } from "../deploy/compose.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "../engine-selection.ts";
+import type { DownFlags } from "./down.ts";
 import type { LifecycleFlags } from "./lifecycle.ts";
 import type { RunFlags } from "./run-request.ts";
 
@@ -13,6 +14,12 @@ function parseSeconds(text: string): number {
   if (!/^\d{1,9}$/.test(text)) throw new InvalidArgumentError("expected a number of seconds");
   return Number(text);
 }
+
+const stopTimeoutOption = [
+  "-t, --timeout <seconds>",
+  "kill a process after this long, instead of its grace period",
+  parseSeconds,
+] as const;
 
 const NO_TRAFFIC = "a one-off gets no ports or traffic";
 const IMAGE_IS_DEPLOYED = "a one-off runs the deployed image; run skein deploy first";
@@ -26,6 +33,7 @@ const lackingOptions: Record<string, readonly (readonly [flags: string, reason: 
     ["--parallel <count>", "services are handled in parallel, in the order of their dependencies", ["-1"]],
     ["--progress <type>", "the progress is plain text", ["auto", "plain"]],
   ],
+  down: [["--rmi <type>", "remove unused images with docker image prune"]],
   run: [
     ["--build", IMAGE_IS_DEPLOYED],
     ["--pull <policy>", IMAGE_IS_DEPLOYED, ["missing", "never", "policy"]],
@@ -91,12 +99,7 @@ const descriptions = {
 
 function lifecycleCommand(action: keyof typeof descriptions): Command {
   const command = withCommonOptions(new Command(action)).description(descriptions[action]).argument("[service...]");
-  if (action !== "start")
-    command.option(
-      "-t, --timeout <seconds>",
-      "kill a process after this long, instead of its grace period",
-      parseSeconds,
-    );
+  if (action !== "start") command.option(...stopTimeoutOption);
   if (action === "restart") command.option("--no-deps", "do not restart the services that depend on them");
   if (action === "start") {
     command.addOption(hidden("--wait"));
@@ -109,9 +112,25 @@ function lifecycleCommand(action: keyof typeof descriptions): Command {
   });
 }
 
+function downCommand(): Command {
+  return withCommonOptions(new Command("down"))
+    .description(
+      "remove the project's services, networks, secrets and configs, and wait until its processes have ended",
+    )
+    .option("-v, --volumes", "also list the project's volumes on all nodes, ask, and permanently delete them")
+    .option("-y, --yes", "do not ask for confirmation")
+    .option(...stopTimeoutOption)
+    .addOption(hidden("--remove-orphans"))
+    .action(async (_flags, command: Command) => {
+      const flags = command.optsWithGlobals<EngineFlags & ComposeFlags & DownFlags>();
+      const { takeDown } = await import("./down.ts");
+      await takeDown(engineOf(flags), flags);
+    });
+}
+
 export function composeCommand(): Command {
   return withCommonOptions(new Command("compose"))
-    .description("run a command in a deployed Compose project, or stop, start or restart its services")
+    .description("run a command in a deployed Compose project, or stop, start, restart or remove its services")
     .enablePositionalOptions()
     .option("-f, --file <path>", "a Compose file; may be repeated", collect)
     .option("-p, --project-name <name>", "the name of the project and its stack")
@@ -124,5 +143,6 @@ export function composeCommand(): Command {
     .addCommand(runCommand())
     .addCommand(lifecycleCommand("stop"))
     .addCommand(lifecycleCommand("start"))
-    .addCommand(lifecycleCommand("restart"));
+    .addCommand(lifecycleCommand("restart"))
+    .addCommand(downCommand());
 }

@@ -4,7 +4,7 @@ import { invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import { valueAt } from "../../console/edit.ts";
 import { loadStack, type RunningStack } from "../../console/stacks/compare.ts";
 import type { DockerClients } from "../deploy/clients.ts";
-import { type ComposeFlags, loadProject } from "../deploy/compose.ts";
+import { type ComposeFlags, type LoadedProject, loadProject } from "../deploy/compose.ts";
 import { DeployFindings } from "../deploy/translate/findings.ts";
 import type { ComposeProject } from "../deploy/translate/project.ts";
 import { projectMembers, type ProjectMember } from "./members.ts";
@@ -14,12 +14,13 @@ export interface DeployedProject {
   readonly stack: RunningStack;
   /** Undefined if only the project's name is known. */
   readonly source?: ComposeProject;
+  readonly loaded?: LoadedProject;
   /** Includes the file's services that are not deployed. */
   readonly members: readonly ProjectMember[];
 }
 
 /** Without a file, the stack's services are the members, and `skein.after` gives their order. */
-const stackMembers = ({ name: stack, services }: RunningStack): ProjectMember[] =>
+export const stackMembers = ({ name: stack, services }: RunningStack): ProjectMember[] =>
   services.map(({ Spec }) => ({
     key: Spec.Name.startsWith(`${stack}_`) ? Spec.Name.slice(stack.length + 1) : Spec.Name,
     name: Spec.Name,
@@ -45,7 +46,7 @@ async function readProject(
     const config: unknown = readsRestarts && JSON.parse(await loaded.compose(["config", "--format=json"]));
     const restarts = (key: string, dependency: string) =>
       valueAt(config, ["services", key, "depends_on", dependency, "restart"]) === true;
-    return { source: loaded.project, members: projectMembers(loaded.project, restarts) };
+    return { loaded, source: loaded.project, members: projectMembers(loaded.project, restarts) };
   } catch (error) {
     if (flags.projectName && /no configuration file provided/.test(messageOf(error))) return undefined;
     await clients.require("the docker command");
@@ -54,7 +55,8 @@ async function readProject(
   }
 }
 
-export async function findProject(
+/** The project may have no services on the swarm. */
+export async function locateDeployed(
   target: EngineAddress,
   clients: DockerClients,
   flags: ComposeFlags,
@@ -65,11 +67,17 @@ export async function findProject(
   if (flags.projectName === "") throw invalid("the project's name is empty");
   const read = await readProject(clients, flags, keys, readsRestarts);
   const stack = await loadStack(target, read?.source.name ?? flags.projectName ?? "");
+  return { target, stack, ...(read ?? { members: stackMembers(stack) }) };
+}
+
+export async function findProject(...args: Parameters<typeof locateDeployed>): Promise<DeployedProject> {
+  const project = await locateDeployed(...args);
+  const { stack } = project;
   if (stack.services.length === 0) {
     const hint = "run skein deploy first, or use docker compose while the project runs under Compose";
     throw new SkeinError("notFound", `the project ${stack.name} is not deployed on this swarm`, { hint });
   }
-  return { target, stack, ...(read ?? { members: stackMembers(stack) }) };
+  return project;
 }
 
 export const deployedSpecOf = ({ stack }: DeployedProject, { name }: ProjectMember): unknown =>

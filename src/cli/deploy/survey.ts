@@ -19,7 +19,7 @@ import type { ComposeProject } from "./translate/project.ts";
 
 const NODE_TIMEOUT_MS = 15_000;
 /** Few nodes are queried at a time, because over SSH each request to another node needs a login. */
-const PARALLEL_NODES = 4;
+export const PARALLEL_NODES = 4;
 const PLACEHOLDER_NODE = "0".repeat(25);
 const COMPOSE_LABEL = "com.docker.compose";
 
