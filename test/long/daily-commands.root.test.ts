@@ -147,18 +147,18 @@ test("Compose is warned on every node when it creates a container for a running 
   }
 });
 
-test("stack rm ends a one-off, and the guide's way back gives Compose the data", async () => {
+test("down ends a one-off, and the guide's way back gives Compose the data", async () => {
   const guide = readFileSync(join(import.meta.dirname, "../../docs/deploy.md"), "utf8");
   project.write({
     "compose.yaml": { ...compose, services: { db: { ...services.db, deploy: {} }, web: services.web } },
   });
   await project.deploy("--yes");
   assert.match(await project.shell("skein compose run -d web sleep 9999"), /^shop_web-run-\w+\n$/);
-  for (const line of ["skein service move shop_db manager-1", "skein compose stop", "docker stack rm shop"]) {
+  for (const line of ["skein service move shop_db manager-1", "skein compose down"]) {
     assert.ok(guide.includes(`\`${line}\``), line);
-    await project.shell(line.replace("manager-1", "manager").replace("stop", "-p shop stop -t 1"));
+    await project.shell(line.replace("manager-1", "manager").replace("down", "-p shop down -t 1"));
   }
   assert.equal(await oneOffs(), "");
-  await eventually("the network is gone", async () => !(await project.shell("docker network ls")).includes("shop"));
+  assert.doesNotMatch(await project.shell("docker network ls"), /shop/);
   assert.equal(await project.shell("docker compose up -d >&2 && docker compose exec web wget -qO- db/row"), "row\n");
 });

@@ -68,7 +68,7 @@ describe("from Compose to the swarm", { concurrency: true }, () => {
       const failed = await project.tryDeploy("--yes");
       assert.equal(failed.code, 1, failed.stdout);
       assert.match(failed.stdout, /Last lines of task \w+:\n +broken/);
-      // Only this project's server has a health check, and so updates start-first.
+      // Only this project's server has a health check, which the broken version never passes.
       if (name === "api") assert.equal(await get(), withRows("second"));
 
       project.write({ "app/version": "third\n" });

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { LabProject } from "../../support/compose-project.ts";
 import { useLab } from "./lab.ts";
 
-test("a service is stopped cleanly, runs a one-off on its data, and starts again unchanged", async () => {
+test("a service is stopped cleanly, runs a one-off on its data, starts again unchanged, and is removed with its volume", async () => {
   const lab = await useLab();
   await lab.swarm();
   const db = {
@@ -34,4 +34,14 @@ test("a service is stopped cleanly, runs a one-off on its data, and starts again
     "cold_db 1/1\n",
   );
   assert.equal(await specs(), before);
+
+  const declined = await project.tryShell("skein compose down --volumes");
+  assert.match(declined.stdout, /^cold_data +worker-1 +\d/m);
+  assert.deepEqual([declined.code, await specs()], [1, before]);
+  await project.shell("skein compose down");
+  assert.equal(await lab.ok("worker-1", "ps", "--quiet", "--filter", "name=cold_db"), "");
+  assert.match(await lab.ok("worker-1", "volume", "ls"), /cold_data/);
+  await project.shell("skein compose down --volumes --yes");
+  assert.doesNotMatch(await lab.ok("worker-1", "volume", "ls"), /cold_data/);
+  assert.doesNotMatch(await project.shell("docker service ls; docker network ls; docker config ls"), /cold/);
 });

@@ -1,10 +1,10 @@
 /** `skein deploy` on a worker that has neither the project nor its image. `long/deploy` has the other cases. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { LabProject } from "../../support/compose-project.ts";
+import { LabProject, type ProjectFiles } from "../../support/compose-project.ts";
 import { useLab } from "./lab.ts";
 
-test("a project is built and deployed, and a second deploy restarts nothing", async () => {
+test("a project is built and deployed, a second deploy restarts nothing, and harmful ones are refused or wait", async () => {
   const lab = await useLab();
   await lab.swarm();
   const web = {
@@ -32,6 +32,23 @@ test("a project is built and deployed, and a second deploy restarts nothing", as
   const tasks = await project.taskIds();
   assert.match(await project.deploy(), /Nothing needs to change/);
   assert.deepEqual(await project.taskIds(), tasks);
+
+  const refusal = async (changes: ProjectFiles) => {
+    project.write({ ...files, ...changes });
+    const { code, stderr } = await project.tryDeploy("--yes");
+    assert.deepEqual([code, await project.taskIds()], [1, tasks]);
+    return stderr;
+  };
+  const override = { services: { web: { ports: ["8482:80"] } } };
+  assert.match(await refusal({ ".env": "", "compose.override.yaml": override }), /\.env for WORD.*open port 8482/s);
+  const leaking = { ...web, build: { dockerfile_inline: "FROM busybox\nCOPY . /www/" }, secrets: ["word"] };
+  const secrets = { word: { environment: "WORD" } };
+  const leak = { "compose.yaml": { services: { web: leaking }, secrets }, "compose.override.yaml": { services: {} } };
+  assert.match(await refusal(leak), /it copies \.env, which holds the swarm's secrets/);
+
+  const slow = { ...web, command: ["sh", "-c", "sleep 9; exec httpd -f"] };
+  project.write({ "compose.yaml": { services: { web: slow } } });
+  assert.match(await project.deploy("--yes"), /start-first.*waiting until it listens on port 80.*site is ready/s);
 });
 
 test("a laptop's settings reach the node, and the verdict names a port that refuses connections", async () => {

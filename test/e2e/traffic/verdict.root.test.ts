@@ -32,10 +32,13 @@ test("releases that cannot start stop nothing, and skein wait says why", async (
   assert.deepEqual([blocked.code, result, await tasks()], [1, "timeout", before]);
   await lab.ok("manager", "service", "rollback", "--detach", "app");
 
-  await update("--update-monitor=1m", "--args", "sh -c 'echo first; echo second; exit 2'");
+  await update("--update-monitor=1m", "--env-add=TOKEN=hunter2", "--args", "sh -c 'echo $TOKEN; echo second; exit 2'");
   const crashed = await wait("app");
   assert.equal(crashed.code, 1);
-  assert.match(crashed.stdout, /Last lines of task \w+:\n {4}first\n {4}second\n {2}Serving now: 1 task of an earlier/);
+  assert.match(
+    crashed.stdout,
+    /Last lines of task \w+:\n {4}\[redacted\]\n {4}second\n {2}Serving now: 1 task of an earlier/,
+  );
   assert.equal(crashed.stdout.split("second").length, 2, "the output is printed once");
 
   assert.match((await wait("ap")).stderr, /no stack or service is named ap/);

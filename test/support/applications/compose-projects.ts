@@ -123,7 +123,7 @@ done`,
   }),
   // A migration from the application's image, an override file, and a restricted container.
   api: (port) => ({
-    ".env": "TAG=dev\n",
+    ".env": "TAG=dev\nCOMPOSE_FILE=compose.yaml:compose.override.yaml\n",
     "compose.yaml": {
       services: {
         db: { ...postgres, volumes: ["data:/data"] },
