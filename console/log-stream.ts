@@ -1,5 +1,5 @@
 /** Follows logs through restarts of the engine and losses of the connection. */
-import type { LogRow } from "../src/diagnostics/inspect/types.ts";
+import type { LogDocument, LogRow } from "../src/diagnostics/inspect/types.ts";
 import { add, MAX_LINES, resumption } from "./log-buffer.ts";
 import { openChannel } from "./subscriptions.ts";
 
@@ -38,14 +38,17 @@ export function followLogs(
       return { open: "logs", ...request, ...(since && { since: String(since), tail: String(MAX_LINES) }) };
     },
     ({ end, lost, lines = [] }) => {
-      const rows = lines as readonly (LogRow | { readonly warning: string })[];
+      const rows = lines as readonly LogDocument[];
       const fresh = rows.filter((row) => "line" in row).filter((row) => row.time <= until && resumed.isNew(row));
-      for (const { task } of cut ? [] : fresh) {
-        linesByTask.set(task, (linesByTask.get(task) ?? 0) + 1);
-        if (linesByTask.get(task) === Number(request.tail)) cut = "tail";
+      for (const { service, node, task, isRemoved } of cut ? [] : fresh) {
+        // A service's removed tasks on one node share a tail.
+        const key = isRemoved ? `${service}@${node}` : task;
+        linesByTask.set(key, (linesByTask.get(key) ?? 0) + 1);
+        if (linesByTask.get(key) === Number(request.tail)) cut = "tail";
       }
       if (add(buffer, fresh) > 0) cut = "buffer";
-      const warnings = [...rows.flatMap((row) => ("warning" in row ? [row.warning] : [])), ...(end ? [end] : [])];
+      const textOf = (row: LogDocument) => ("warning" in row ? row.warning : "note" in row ? row.note : []);
+      const warnings = [...rows.flatMap(textOf), ...(end ? [end] : [])];
       if (warnings.length > 0) notes = [...notes.filter((note) => !warnings.includes(note)), ...warnings];
       // A stream also ends normally when the engine shuts down, or when a container stops that may start again.
       if (lost || end === "") schedule(channel.reopen);

@@ -2,7 +2,7 @@
  * The Logs page: merges the logs of selected services and nodes by time. Searches run on the nodes that store the logs.
  */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { withoutColours } from "../../src/base/log-text.ts";
+import { logOrigin, withoutColours } from "../../src/base/log-text.ts";
 import type { LogRow } from "../../src/diagnostics/inspect/types.ts";
 import { useTopic } from "../subscriptions.ts";
 import { choose, useLocation } from "../router.ts";
@@ -231,8 +231,7 @@ function Lines({
       {picked && (
         <div class="picked">
           <p class="soft">
-            {new Date(picked.time).toLocaleString()} · {picked.service}
-            {picked.slot > 0 && `.${picked.slot}`} on {picked.node} · {picked.stream}{" "}
+            {new Date(picked.time).toLocaleString()} · {logOrigin(picked)} on {picked.node} · {picked.stream}{" "}
             <button type="button" class="plain" onClick={() => setPicked(undefined)}>
               Close
             </button>
@@ -295,10 +294,7 @@ function Line({
     // biome-ignore lint/a11y/noStaticElementInteractions: see above
     <div class={row.stream === "stderr" ? "line err" : "line"} onClick={() => pick(row)}>
       <time>{clock(row.time)}</time>
-      <b class={`hue${hueOf(row.service + row.slot)}`}>
-        {row.service}
-        {row.slot > 0 && `.${row.slot}`}
-      </b>
+      <b class={`hue${hueOf(row.service + row.slot)}`}>{logOrigin(row)}</b>
       {at < 0 ? (
         text
       ) : (
@@ -317,10 +313,7 @@ const HUES = 6;
 const hueOf = (who: string) => [...who].reduce((sum, letter) => sum + letter.charCodeAt(0), 0) % HUES;
 
 function download(rows: readonly LogRow[]): void {
-  const text = rows.map(
-    ({ line, node, service, slot, time }) =>
-      `${new Date(time).toISOString()} ${service}${slot > 0 ? `.${slot}` : ""}@${node} ${line}\n`,
-  );
+  const text = rows.map((row) => `${new Date(row.time).toISOString()} ${logOrigin(row)}@${row.node} ${row.line}\n`);
   const url = URL.createObjectURL(new Blob(text, { type: "text/plain" }));
   const link = Object.assign(document.createElement("a"), { href: url, download: "logs.txt", target: "_blank" });
   link.click();

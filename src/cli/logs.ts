@@ -3,8 +3,9 @@ import { once } from "node:events";
 import { Command } from "commander";
 import { engineRequest, lines } from "../base/engine-client.ts";
 import { unavailable } from "../base/errors.ts";
+import { logOrigin } from "../base/log-text.ts";
 import { printableLine } from "../base/quoting.ts";
-import type { LogRow } from "../diagnostics/inspect/types.ts";
+import type { LogDocument, LogRow } from "../diagnostics/inspect/types.ts";
 import type { VerdictList } from "../diagnostics/rows/types.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { closedStdout, writeStderr, writeStdout } from "./output.ts";
@@ -19,11 +20,13 @@ interface LogsFlags extends EngineFlags {
 
 export function logsCommand(): Command {
   return new Command("logs")
-    .description("print the logs of a stack or a service in time order; exits with 1 if a node's lines are missing")
+    .description(
+      "print the logs of a stack or a service in time order, including those of removed tasks; exits with 1 if a node's lines are missing",
+    )
     .argument("<name>", "a stack or a service")
     .option("-f, --follow", "keep printing new lines")
     .option("--since <time>", "only lines since a timestamp, or within a duration such as 10m")
-    .option("-n, --tail <lines>", "only the last lines of each task")
+    .option("-n, --tail <lines>", "only the last lines of each task; a node's removed tasks count as one")
     .option("-t, --timestamps", "print each line's time")
     .option(...hostOption)
     .option(...contextOption)
@@ -36,12 +39,14 @@ async function printLogs(name: string, flags: LogsFlags): Promise<void> {
   const { follow = false, since = "", tail = "all" } = flags;
   // The name selects the same services as for `skein wait`.
   const { services } = (await engineRequest(target, `/skein/v1/verdicts/${encodeURIComponent(name)}`)) as VerdictList;
-  const query = new URLSearchParams({ stdout: "1", stderr: "1", follow: String(follow), since, tail });
+  const query = new URLSearchParams({ stdout: "1", stderr: "1", follow: String(follow), since, tail, removed: "1" });
   for (const { id } of services) query.append("service", id);
   for await (const document of lines(target, `/skein/v1/logs?${query}`, closedStdout)) {
     if (closedStdout.aborted) return;
-    const row = document as LogRow | { readonly warning: string };
-    if ("warning" in row) {
+    const row = document as LogDocument;
+    if ("note" in row) {
+      writeStderr(`skein: ${printableLine(row.note)}\n`);
+    } else if ("warning" in row) {
       writeStderr(`skein: ${printableLine(row.warning)}\n`);
       if (!follow) process.exitCode = 1;
     } else if (!writeStdout(`${flags.json ? JSON.stringify(row) : logLineText(row, flags)}\n`)) {
@@ -54,8 +59,9 @@ async function printLogs(name: string, flags: LogsFlags): Promise<void> {
 /** Matches terminal colour codes. They are removed, because they would be printed escaped and clutter the line. */
 const colourCodes = new RegExp(`${String.fromCharCode(0x1b)}\\[[\\d;]*m`, "g");
 
-function logLineText({ time, service, slot, node, line }: LogRow, { timestamps }: LogsFlags): string {
-  const origin = printableLine(`${service}${slot > 0 ? `.${slot}` : ""}@${node}`);
+function logLineText(row: LogRow, { timestamps }: LogsFlags): string {
+  const { time, node, line } = row;
+  const origin = printableLine(`${logOrigin(row)}@${node}`);
   const text = line.replace(colourCodes, "").replaceAll("\n", "\\n");
   return `${timestamps ? `${new Date(time).toJSON()} ` : ""}${origin} | ${text}`;
 }

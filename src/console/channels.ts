@@ -147,7 +147,7 @@ export class Channels {
       };
       return containerLines(address, request, signal);
     }
-    const query = new URLSearchParams({ stdout: "1", stderr: "1", follow: follow ? "1" : "0" });
+    const query = new URLSearchParams({ stdout: "1", stderr: "1", follow: follow ? "1" : "0", removed: "1" });
     for (const name of ["service", "node", "task"]) for (const ref of texts(message[name])) query.append(name, ref);
     for (const name of ["search", "tail", "since"]) if (text(message[name])) query.set(name, text(message[name]));
     return serviceLines(target, query, signal);

@@ -8,6 +8,7 @@ import type { SwarmNode } from "../swarm/types.ts";
 import type { ContainerStore } from "./store/containers.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
+import type { RetainedLogs } from "./logs/retained-logs.ts";
 import type { PluginHost } from "./plugins/host.ts";
 import type { DeferredCleanup } from "./deferred-cleanup.ts";
 import type { ActionCounters } from "./action-counters.ts";
@@ -54,6 +55,7 @@ export interface EngineContext {
   readonly unshownDockerPaths: readonly string[];
   /** The names of the changed settings that a reload could not apply. */
   readonly settingsAwaitingRestart: () => readonly string[];
+  readonly retainedLogs: RetainedLogs;
   readonly diskPressure: DiskPressure;
   readonly volumes: VolumeStore;
   readonly pruneExemptions: PruneExemptions;

@@ -46,11 +46,18 @@ function shortageOf({ bsize, blocks, bavail, files, ffree }: DiskUsage, factor: 
   return ffree < inodes * factor ? `${ffree} inodes free, ${Math.ceil(inodes * RECOVERY_FACTOR)} needed` : undefined;
 }
 
+interface DiskAccess {
+  readonly usageOf?: (dir: string) => Promise<DiskUsage>;
+  /** Deletes some dispensable files in the first directory. Resolves to false if there were none. */
+  readonly reclaim?: () => Promise<boolean>;
+}
+
 export class DiskPressure implements Disposable {
   readonly #dirs: readonly string[];
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #usageOf: (dir: string) => Promise<DiskUsage>;
+  readonly #reclaim: () => Promise<boolean>;
   readonly #changed: Emitter<void>;
   readonly #cancelPoll: () => void;
   #pressure: { readonly problem: string; readonly seenAt: number } | undefined;
@@ -62,12 +69,13 @@ export class DiskPressure implements Disposable {
     dirs: readonly string[],
     clock: Clock,
     log: Logger,
-    usageOf: (dir: string) => Promise<DiskUsage> = statfs,
+    { usageOf = statfs, reclaim = async () => false }: DiskAccess = {},
   ) {
     this.#dirs = dirs;
     this.#clock = clock;
     this.#log = log;
     this.#usageOf = usageOf;
+    this.#reclaim = reclaim;
     this.#changed = new Emitter((error) => log.error("a listener for disk pressure failed", { error }));
     this.#cancelPoll = clock.every(POLL_MS, () => void this.check());
   }
@@ -97,7 +105,10 @@ export class DiskPressure implements Disposable {
     if (this.#isChecking) return;
     this.#isChecking = true;
     const before = this.#pressure;
-    const shortage = await this.#findShortage(before ? RECOVERY_FACTOR : 1);
+    const factor = before ? RECOVERY_FACTOR : 1;
+    let shortage = await this.#findShortage(factor);
+    while (shortage?.startsWith(`${this.#dirs[0]}: `) && (await this.#reclaim()))
+      shortage = await this.#findShortage(factor);
     this.#isChecking = false;
     const now = this.#clock.steady();
     if (shortage) this.#pressure = { problem: `disk pressure on ${shortage}`, seenAt: now };

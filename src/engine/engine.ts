@@ -33,6 +33,7 @@ import type { HostResource } from "./generic-resources.ts";
 import { engineId } from "./id.ts";
 import { createImages } from "./images/images.ts";
 import { Forwarding } from "./logs/forward/forwarding.ts";
+import { RetainedLogs } from "./logs/retained-logs.ts";
 import { createNetworks } from "./networks/networks.ts";
 import type { PluginDirectories } from "./plugins/discovery.ts";
 import { PluginHost } from "./plugins/host.ts";
@@ -98,6 +99,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
   let swarm: ConnectedSwarm | undefined;
   const leftovers = new DeferredCleanup(clock, log);
   const forwarding = new Forwarding(join(options.root, "unsent-logs"), clock, log, leftovers);
+  const retainedLogs = new RetainedLogs(join(options.root, "retained-logs"), clock, log, leftovers);
   const registry = new ContainerStore(paths.containers, log, leftovers, forwarding);
   const volumes = new VolumeStore(paths.volumes, clock, log, (name) => volumeUsers({ registry }, name));
   const plugins = new PluginHost({
@@ -128,7 +130,10 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     leftovers,
     settingsAwaitingRestart: options.settingsAwaitingRestart ?? (() => []),
     unshownDockerPaths: showAtDockerPaths(paths.root),
-    diskPressure: new DiskPressure([paths.root, join(paths.root, "containerd"), paths.volumes], clock, log),
+    retainedLogs,
+    diskPressure: new DiskPressure([paths.root, join(paths.root, "containerd"), paths.volumes], clock, log, {
+      reclaim: () => retainedLogs.reclaim(),
+    }),
     volumes,
     plugins,
     pruneExemptions: new PruneExemptions(join(paths.root, "prune-exemptions.json"), log),
@@ -178,6 +183,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     events: ctx.events,
     defaults: ctx.defaults,
     diskPressure: ctx.diskPressure,
+    retainedLogs,
     pruneExemptions: ctx.pruneExemptions,
     pinnedDirectories,
     deletionReports,
@@ -204,6 +210,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
       await plugins[Symbol.asyncDispose]();
       await registry.allWritten();
       await history[Symbol.asyncDispose]();
+      await retainedLogs[Symbol.asyncDispose]();
       forwarding[Symbol.dispose]();
     },
   };

@@ -67,6 +67,7 @@ export interface Engine extends AsyncDisposable {
   /** The daemon's current default settings for containers. */
   readonly defaults: ContainerDefaults;
   readonly diskPressure: Pick<DiskPressure, "problem" | "onChange">;
+  readonly retainedLogs: RetainedLogIndex;
   /** Sets the volumes and images that pruning spares. */
   readonly pruneExemptions: { set(next: { volumes: string[]; images: string[] }): void };
   readonly pinnedDirectories: PinnedDirectories;
@@ -146,6 +147,8 @@ export interface TaskExtras {
   /** Connected in this order instead of HostConfig's networks. May be empty. */
   readonly attachments: TaskAttachment[];
   readonly policy?: TaskPolicy;
+  /** Equal for the tasks that run the same version of their service. */
+  readonly version?: string;
   /** Where pinned volumes are mounted. An image's VOLUME below one gets no anonymous volume. */
   readonly pinnedTargets?: readonly string[];
   /** Secrets and configs: written under a tmpfs, bound read-only at `target`. */
@@ -176,6 +179,27 @@ export interface LogOptions {
   readonly since?: number;
   readonly until?: number;
   readonly signal: AbortSignal;
+}
+
+/** A removed task whose log is retained. Times are in milliseconds since the epoch. */
+export interface RetainedTask {
+  readonly serviceId: string;
+  readonly taskId: string;
+  readonly slot: number;
+  /** Equal for the tasks that ran the same version of their service. */
+  readonly version: string;
+  readonly createdAt: number;
+  readonly endedAt: number;
+  readonly removedAt: number;
+  /** The container's attributes, which belong to each line. */
+  readonly attributes: Readonly<Record<string, string>>;
+}
+
+export interface RetainedLogIndex {
+  /** The IDs of the services that have retained logs. */
+  services(): string[];
+  of(serviceId: string): (RetainedTask & { readonly path: string })[];
+  removeServices(serviceIds: readonly string[]): Promise<void>;
 }
 
 /** One line (with its newline) as it was logged. `time` is RFC 3339 with nanoseconds. */

@@ -74,6 +74,7 @@ export interface Executor {
   blockedPaths?(): BlockedPath[];
   /** Throws `TaskRejected` when this host cannot run such a task. */
   controller(task: Task, dependencies: Dependencies): Promise<TaskController>;
+  readonly removedTaskLogs?: RemovedTaskLogs;
   /** Removes the resources of all tasks except these. A task may have been lost along with the node's state. */
   keepOnly?(taskIds: ReadonlySet<string>): Promise<void>;
   /** Whether a local container uses this attachment task's address. Unused attachments are released. */
@@ -146,6 +147,26 @@ export interface TaskController {
 export type StartVerdict = { readonly hold: string } | { readonly warning: string; accept(): void };
 
 export type TaskLogLine = Pick<LogMessage, "timestamp" | "stream" | "data"> & Partial<Pick<LogMessage, "attrs">>;
+
+export interface RemovedTaskLines {
+  readonly serviceId: string;
+  readonly taskId: string;
+  readonly slot: bigint;
+  readonly lines: readonly TaskLogLine[];
+}
+
+/** The logs that a node retains of the tasks whose containers are gone. */
+export interface RemovedTaskLogs {
+  /** The IDs of the services that have such logs. */
+  services(): string[];
+  removeServices(serviceIds: readonly string[]): void;
+  /** Returns the logs that exist at the call, as a few streams that are each in time order. */
+  read(
+    serviceId: string,
+    options: LogSubscriptionOptions,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<RemovedTaskLines>[]>;
+}
 
 /** The task failed. `exitCode` is set if its process exited. */
 export class TaskFailed extends Error {

@@ -11,21 +11,22 @@ import { jsonStream } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { logOptions } from "./logs.ts";
 import { controlOf, findNode, findService, findTask, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
-import type { LogRow } from "../../diagnostics/inspect/types.ts";
+import type { LogDocument, LogRow } from "../../diagnostics/inspect/types.ts";
 import { systemClock } from "../../base/time/clock.ts";
-import { withMissingNodes } from "./missing-logs.ts";
+import { unaskedNodes, withMissingNodes } from "./missing-logs.ts";
 
 const MAX_SEARCH = 256;
 
 export function searchRoutes(api: SwarmApi): ApiRoute[] {
   return [
-    // Streams the log lines of services, nodes and tasks that contain `search`.
+    // Streams the log lines of services, nodes and tasks that contain `search`. With `removed`, the logs that nodes
+    // retain of removed tasks are included, and a `note` names each node that is down and may have some.
     swarmRoute("GET", "/skein/v1/logs", (request) => {
       const control = controlOf(api);
       const { query } = request;
       const search = query.string("search");
       if (search.length > MAX_SEARCH) throw invalid(`search text is longer than ${MAX_SEARCH} characters`);
-      const options = { ...logOptions(request, Date.now()), search };
+      const options = { ...logOptions(request, Date.now()), search, withRemoved: query.bool("removed") };
       const selector = {
         serviceIds: query.all("service").map((ref) => findService(control, ref).id),
         nodeIds: query.all("node").map((ref) => findNode(control, ref).id),
@@ -35,7 +36,11 @@ export function searchRoutes(api: SwarmApi): ApiRoute[] {
         throw invalid("at least one of service=, node= and task= is required");
       const batches = control.logs(selector, options, request.signal);
       return jsonStream(
-        documents(control, options.follow ? withMissingNodes(batches, control, selector, systemClock) : batches),
+        documents(
+          control,
+          unaskedNodes(control, selector, options),
+          options.follow ? withMissingNodes(batches, control, selector, systemClock) : batches,
+        ),
       );
     }),
   ];
@@ -43,8 +48,10 @@ export function searchRoutes(api: SwarmApi): ApiRoute[] {
 
 async function* documents(
   control: ControlApi,
+  notes: readonly string[],
   batches: AsyncIterable<LogMessage[] | string>,
-): AsyncIterable<LogRow | { readonly warning: string }> {
+): AsyncIterable<LogDocument> {
+  for (const note of notes) yield { note };
   try {
     for await (const batch of batches) {
       if (typeof batch === "string") yield { warning: batch };
@@ -60,13 +67,15 @@ const text = new TextDecoder();
 
 function documentOf(control: ControlApi, { context, data, stream, timestamp }: LogMessage): LogRow {
   const task = control.task(context?.taskId ?? "");
+  const serviceId = context?.serviceId ?? "";
   const node = control.node(context?.nodeId ?? "");
   return {
     time: Number(timestamp?.seconds ?? 0n) * 1000 + (timestamp?.nanos ?? 0) / 1e6,
     stream: stream === LogStream.STDERR ? "stderr" : "stdout",
-    service: task?.serviceAnnotations?.name ?? context?.serviceId ?? "",
-    slot: Number(task?.slot ?? 0n),
+    service: (task?.serviceAnnotations ?? control.service(serviceId)?.spec?.annotations)?.name ?? serviceId,
+    slot: Number(task?.slot ?? context?.slot ?? 0n),
     task: context?.taskId ?? "",
+    ...(context?.slot !== undefined && { isRemoved: true }),
     node: node ? nodeName(node) : (context?.nodeId ?? ""),
     line: text.decode(data).replace(/\r?\n$/, ""),
   };

@@ -1,16 +1,30 @@
-/**
- * Adds warnings to a followed log stream when a node goes down or returns. Such a stream has no end at which the nodes
- * with missing lines could be reported.
- */
+/** Reports the nodes whose lines are missing from a log stream. */
+import type { LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { Clock } from "../../base/time/clock.ts";
-import { type Selector, selectsLogs } from "../../swarm/manager/logs/log-broker.ts";
+import { mayRetain, type Selector, selectsLogs } from "../../swarm/manager/logs/log-broker.ts";
 import { isLost } from "../../swarm/manager/tasks.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 
 const POLL_INTERVAL_MS = 1_000;
 
-/** Passes the batches on, with warnings between them. */
+/** Names the nodes that are down and have none of the selected tasks. They may never have had one, so this is no error. */
+export function unaskedNodes(
+  swarm: Pick<ControlApi, "nodes" | "tasks">,
+  selector: Selector,
+  options: LogSubscriptionOptions,
+): string[] {
+  const selected = new Set(swarm.tasks().flatMap((task) => (selectsLogs(selector, task) ? task.nodeId : [])));
+  return swarm
+    .nodes()
+    .filter((node) => isLost(node) && !selected.has(node.id) && mayRetain(node, selector, options))
+    .map((node) => `node ${nodeNameOf(node)} is down; if earlier tasks ran there, their lines are missing`);
+}
+
+/**
+ * Passes the batches of a followed stream on, with a warning when a node goes down or returns. Such a stream has no end
+ * at which the nodes with missing lines could be reported.
+ */
 export async function* withMissingNodes<Batch>(
   batches: AsyncIterable<Batch>,
   swarm: Pick<ControlApi, "nodes" | "tasks">,

@@ -15,6 +15,7 @@ export const formats = {
   "build step": 1,
   "build sources": 1,
   "unsent log": 1,
+  "retained log": 1,
   transfers: 1,
   "prune exemptions": 1,
   "pinned directories": 1,

@@ -67,6 +67,10 @@ async function consumersOn(ctx: EngineContext, disk: DataDisk): Promise<DiskCons
       remedy: `as root, \`truncate -s 0 ${files}\` discards the lines, and the log option \`max-size\` sets a limit`,
     });
   }
+  if (await onDisk(ctx.paths.root)) {
+    const remedy = "they are deleted as soon as the space is needed";
+    found.push({ what: "the logs of removed tasks", bytes: ctx.retainedLogs.bytes, remedy });
+  }
   // A volume with mount options is on another file system, which may not respond.
   const volumes = ctx.volumes.all().filter(({ plugin, options }) => !plugin && !options.type);
   await inParallel((await onDisk(ctx.paths.volumes)) ? volumes : [], CONCURRENCY, async ({ name, path }) => {

@@ -182,9 +182,14 @@ export interface LogRow {
   readonly service: string;
   readonly slot: number;
   readonly task: string;
+  /** The task's container is gone, and the line is from the log that its node has retained. */
+  readonly isRemoved?: boolean;
   readonly node: string;
   readonly line: string;
 }
+
+/** A `warning` says that lines are missing, and a `note` that some may be. */
+export type LogDocument = LogRow | { readonly warning: string } | { readonly note: string };
 
 /** A service after `pin` or `unpin`. */
 export interface ServicePinView {

@@ -60,6 +60,10 @@ export class ContainerLog {
     return this.#config.Type !== "none";
   }
 
+  get isReadable(): boolean {
+    return this.isEnabled && !isQueue(this.#config);
+  }
+
   /** Whether the process must be blocked because the next write would rotate away unsent lines. */
   get full(): boolean {
     const { maxSize } = this.#rotation;
@@ -124,22 +128,30 @@ export class ContainerLog {
 
   /** Reads entries in batches. `running` is whether there is a process whose output can be followed. */
   readSome(options: LogOptions, running: boolean): AsyncIterable<readonly LogEntry[]> {
-    if (!this.isEnabled || isQueue(this.#config))
-      throw new SkeinError("notImplemented", "configured logging driver does not support reading");
-    const { tail, since, signal } = options;
-    const follow = options.follow && running ? this.notifier.run : undefined;
-    return this.#read({ tail, since, follow, signal }, selector(options));
+    if (!this.isReadable) throw new SkeinError("notImplemented", "configured logging driver does not support reading");
+    return readSelected(this.path, this.notifier, options, options.follow && running ? this.notifier.run : undefined);
   }
+}
 
-  async *#read(options: ReadOptions, verdictOn: ReturnType<typeof selector>): AsyncGenerator<readonly LogEntry[]> {
-    for await (const entries of readEntries(this.path, this.notifier, options)) {
-      if (options.signal.aborted) return;
-      const verdicts = entries.map(verdictOn);
-      const end = verdicts.indexOf("done");
-      const selected = entries.filter((_, index) => verdicts[index] === "yes" && (end < 0 || index < end));
-      if (selected.length > 0) yield selected;
-      if (end >= 0) return;
-    }
+/** Reads a log that has no writer. */
+export const readStoredLog = (path: string, options: LogOptions): AsyncIterable<readonly LogEntry[]> =>
+  readSelected(path, new FollowNotifier(), options, undefined);
+
+async function* readSelected(
+  path: string,
+  notifier: FollowNotifier,
+  options: LogOptions,
+  follow: ReadOptions["follow"],
+): AsyncGenerator<readonly LogEntry[]> {
+  const { tail, since, signal } = options;
+  const verdictOn = selector(options);
+  for await (const entries of readEntries(path, notifier, { tail, since, follow, signal })) {
+    if (signal.aborted) return;
+    const verdicts = entries.map(verdictOn);
+    const end = verdicts.indexOf("done");
+    const selected = entries.filter((_, index) => verdicts[index] === "yes" && (end < 0 || index < end));
+    if (selected.length > 0) yield selected;
+    if (end >= 0) return;
   }
 }
 

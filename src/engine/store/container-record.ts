@@ -141,6 +141,8 @@ export const containerRecord = struct({
   /** Present for containers of swarm tasks. */
   task: optional(
     struct({
+      /** Identifies the version of the service. Containers of 0.6 and earlier have none. */
+      version: optional(str),
       attachments: list(taskAttachment),
       policy: optional(
         struct({

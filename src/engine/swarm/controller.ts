@@ -10,7 +10,7 @@
  * daemon restart the same calls adopt a container that kept running.
  */
 
-import { LogStream, type LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
+import type { LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { MountStatus } from "#proto/docker/swarmkit/types_pb.js";
@@ -19,6 +19,7 @@ import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
 import { sleep } from "../../base/time/clock.ts";
 import type { TaskCheck } from "../../swarm/calls/check-calls.ts";
+import { versionKey } from "../../swarm/manager/orchestrator/rollouts/version.ts";
 import { awaitsClient } from "../../swarm/specs/one-off.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 import {
@@ -63,7 +64,7 @@ import { type DevicePolicy, withDevices } from "./task-devices.ts";
 import { taskFailure } from "./task-failure.ts";
 import { type Verdict, verdict, watchFailingCheck } from "./task-health.ts";
 import { ensureImage, exactImage, type PeerImages } from "./task-image.ts";
-import { logAttrs, logLine } from "./task-io.ts";
+import { engineLogOptions, logAttrs, logLine } from "./task-io.ts";
 import { TASK_LABEL } from "./task-label.ts";
 import {
   missingVolumes,
@@ -172,6 +173,7 @@ export class ContainerController implements TaskController {
     const plain = containerCreate(this.#task, spec, {
       ...extras,
       policy: taskPolicy(this.#task),
+      version: versionKey(this.#task.spec, this.#task.serviceAnnotations),
       pinnedTargets: pinnedTargets(this.#task, spec),
     });
     return { ...withDevices(plain, this.#task, this.#host.devices), ...(imageId && { imageId }) };
@@ -426,20 +428,12 @@ export class ContainerController implements TaskController {
 
   async *logs(options: LogSubscriptionOptions, signal: AbortSignal): AsyncIterable<TaskLogLine[]> {
     const { containers } = this.#host;
-    const both = options.streams.length === 0;
-    const since = options.since ? Number(options.since.seconds) * 1000 + options.since.nanos / 1e6 : undefined;
-    const own = AbortSignal.any([signal, this.#closed.signal]);
+    // The files stay open, so a log that is not followed is read to its end even if the task is removed meanwhile.
+    const own = options.follow ? AbortSignal.any([signal, this.#closed.signal]) : signal;
     if (options.follow) await this.#wasStarted(own);
     const state = this.#find();
     if (!state) return;
-    const { entries, attributes } = containers.logs(state.id, {
-      stdout: both || options.streams.includes(LogStream.STDOUT),
-      stderr: both || options.streams.includes(LogStream.STDERR),
-      follow: options.follow,
-      ...(options.tail < 0n && { tail: Number(-options.tail - 1n) }),
-      ...(since !== undefined && { since }),
-      signal: own,
-    });
+    const { entries, attributes } = containers.logs(state.id, engineLogOptions(options, own));
     const attrs = logAttrs(attributes);
     for await (const some of entries) yield some.map((entry) => logLine(entry, attrs));
   }

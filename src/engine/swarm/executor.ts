@@ -14,7 +14,13 @@ import type { ClusterNetworking } from "../../network/types.ts";
 import type { TaskCheck } from "../../swarm/calls/check-calls.ts";
 import { announcedFeatures } from "../../swarm/specs/features.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/specs/templates.ts";
-import { type Dependencies, type Executor, type SendDeletedVolumes, TaskRejected } from "../../swarm/types.ts";
+import {
+  type Dependencies,
+  type Executor,
+  type RemovedTaskLogs,
+  type SendDeletedVolumes,
+  TaskRejected,
+} from "../../swarm/types.ts";
 import type { HostResource } from "../generic-resources.ts";
 import type { Engine } from "../types.ts";
 import { VERSION } from "../version.ts";
@@ -26,6 +32,7 @@ import { heldNetworks } from "./held-networks.ts";
 import { SwarmImages } from "./images/swarm-images.ts";
 import { localNamesOf } from "./images/uses.ts";
 import type { SwarmNetworks } from "./networks.ts";
+import { removedTaskLogs } from "./removed-task-logs.ts";
 import { blankDependencies } from "./secret-files.ts";
 import { deviceFeatures } from "./task-devices.ts";
 import { TASK_LABEL } from "./task-label.ts";
@@ -59,6 +66,7 @@ export function subsystemKeys(keys: readonly EncryptionKey[], subsystem: string)
 
 export class HostExecutor implements Executor {
   readonly images: SwarmImages;
+  readonly removedTaskLogs: RemovedTaskLogs;
   readonly #options: ExecutorOptions;
   readonly #volumeRelay: VolumeRelay;
   /** Ensures that cluster networking starts once, whichever message from the managers arrives first. */
@@ -72,6 +80,7 @@ export class HostExecutor implements Executor {
   constructor(options: ExecutorOptions) {
     this.#options = options;
     this.images = new SwarmImages(options.engine, options.clock, options.log);
+    this.removedTaskLogs = removedTaskLogs(options.engine.retainedLogs);
     this.#volumeRelay = new VolumeRelay(() => options.engine.swarm, options.clock);
   }
 
@@ -210,6 +219,7 @@ export class HostExecutor implements Executor {
       this.#options.networks.clear();
       this.#options.engine.pinnedDirectories.watch([]);
       await this.keepOnly(new Set());
+      this.removedTaskLogs.removeServices(this.removedTaskLogs.services());
       if (this.#cluster) {
         this.#cluster = undefined;
         await this.#options.engine.network.stopCluster();

@@ -1,11 +1,30 @@
 /** Converts a task's log lines and registry credentials between SwarmKit's and the engine's formats. Pure. */
 import { create } from "@bufbuild/protobuf";
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
-import { LogAttrSchema, type LogMessage, LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
+import {
+  LogAttrSchema,
+  type LogMessage,
+  LogStream,
+  type LogSubscriptionOptions,
+} from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { RegistryAuth } from "../../runtime/types.ts";
 import type { TaskLogLine } from "../../swarm/types.ts";
 import { parseRfc3339 } from "../time.ts";
-import type { LogEntry } from "../types.ts";
+import type { LogEntry, LogOptions } from "../types.ts";
+
+export function engineLogOptions(
+  { streams, follow, tail, since }: LogSubscriptionOptions,
+  signal: AbortSignal,
+): LogOptions {
+  return {
+    stdout: streams.length === 0 || streams.includes(LogStream.STDOUT),
+    stderr: streams.length === 0 || streams.includes(LogStream.STDERR),
+    follow,
+    ...(tail < 0n && { tail: Number(-tail - 1n) }),
+    ...(since && { since: Number(since.seconds) * 1000 + since.nanos / 1e6 }),
+    signal,
+  };
+}
 
 export function logLine(entry: LogEntry, attrs: LogMessage["attrs"]): TaskLogLine {
   return {

@@ -260,6 +260,7 @@ export class Agent implements AsyncDisposable {
         nodeId,
         worker: this.worker,
         blockedPaths: () => executor.blockedPaths?.() ?? [],
+        removedTaskLogs: executor.removedTaskLogs,
         heldNetworks: () => this.#holdings.report(this.node?.holdings),
         ...(executor.answer && { answer: (connection) => executor.answer?.(connection) }),
         clock,

@@ -6,6 +6,7 @@
 import { create } from "@bufbuild/protobuf";
 import {
   type LogBroker,
+  type LogContext,
   LogContextSchema,
   type LogMessage,
   LogSubscriptionOptionsSchema,
@@ -15,7 +16,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { searchOf } from "../streams/log-search.ts";
-import type { TaskLogLine } from "../types.ts";
+import type { RemovedTaskLines, RemovedTaskLogs, TaskLogLine } from "../types.ts";
 import type { TaskRunner } from "./task-runner.ts";
 import type { Worker } from "./worker.ts";
 import { timestampMs } from "@bufbuild/protobuf/wkt";
@@ -25,6 +26,7 @@ import { LogMerger, mergeLimits } from "../streams/log-merger.ts";
 export interface LogPublisherOptions {
   readonly broker: GrpcClient<typeof LogBroker>;
   readonly worker: Worker;
+  readonly removedTaskLogs?: RemovedTaskLogs | undefined;
   readonly nodeId: string;
   readonly clock: Clock;
   readonly log: Logger;
@@ -74,7 +76,7 @@ export function selects(subscription: Pick<SubscriptionMessage, "selector">, tas
 }
 
 async function publish(
-  { broker, worker, nodeId, clock, log, signal: session }: LogPublisherOptions,
+  { broker, worker, removedTaskLogs, nodeId, clock, log, signal: session }: LogPublisherOptions,
   subscription: SubscriptionMessage,
   closed: AbortSignal,
 ): Promise<void> {
@@ -104,9 +106,7 @@ async function publish(
     merger.end();
   });
 
-  const pump = async (runner: TaskRunner, hasHistory: boolean) => {
-    const { id: taskId, serviceId } = runner.task;
-    const context = create(LogContextSchema, { taskId, serviceId, nodeId });
+  const write = (source: string, context: LogContext, lines: readonly TaskLogLine[]) => {
     // Build a complete message, so that the protobuf library does not copy it.
     const messageOf = ({ timestamp, stream, data, attrs = [] }: TaskLogLine): LogMessage => ({
       $typeName: "docker.swarmkit.v1.LogMessage",
@@ -116,16 +116,36 @@ async function publish(
       data,
       attrs,
     });
-    merger.open(taskId, hasHistory);
+    return merger.write(source, lines.filter(({ data }) => fits(data)).map(messageOf), isHistory(lines));
+  };
+  const withSource = async (source: string, hasHistory: boolean, read: () => Promise<unknown>) => {
+    merger.open(source, hasHistory);
     try {
-      for await (const lines of runner.controller.logs(logOptions, signal)) {
-        await merger.write(taskId, lines.filter(({ data }) => fits(data)).map(messageOf), isHistory(lines));
-      }
+      await read();
     } catch (error) {
-      if (!signal.aborted) log.warn("failed to read a task's logs", { task: taskId, error });
+      if (!signal.aborted) log.warn("failed to read a task's logs", { source, error });
     } finally {
-      merger.close(taskId);
+      merger.close(source);
     }
+  };
+  const pump = ({ task: { id: taskId, serviceId }, controller }: TaskRunner, hasHistory: boolean) =>
+    withSource(taskId, hasHistory, async () => {
+      const context = create(LogContextSchema, { taskId, serviceId, nodeId });
+      for await (const lines of controller.logs(logOptions, signal)) await write(taskId, context, lines);
+    });
+  const pumpSequence = (source: string, sequence: AsyncIterable<RemovedTaskLines>) =>
+    withSource(source, true, async () => {
+      for await (const { lines, ...task } of sequence)
+        await write(source, create(LogContextSchema, { ...task, nodeId }), lines);
+    });
+  const pumpRemoved = async (logs: RemovedTaskLogs, serviceId: string) => {
+    let sequences: Promise<void>[] = [];
+    // This source has no lines. It makes the others wait until the sequences are known.
+    await withSource(serviceId, true, async () => {
+      const found = await logs.read(serviceId, logOptions, signal);
+      sequences = found.map((sequence, index) => pumpSequence(`${serviceId}/${index}`, sequence));
+    });
+    await Promise.all(sequences);
   };
 
   // A followed subscription may outlive any number of tasks, and must not retain them.
@@ -140,6 +160,12 @@ async function publish(
   const stopWatching = logOptions.follow ? worker.started.on(consider) : () => {};
   try {
     for (const runner of worker.runners()) consider(runner, true);
+    if (logOptions.withRemoved && removedTaskLogs) {
+      for (const runner of worker.leavingRunners()) consider(runner, true);
+      const { serviceIds = [], nodeIds = [] } = subscription.selector ?? {};
+      for (const id of removedTaskLogs.services())
+        if (serviceIds.includes(id) || nodeIds.includes(nodeId)) pumps.add(pumpRemoved(removedTaskLogs, id));
+    }
     if (logOptions.follow) await ended(signal);
     await Promise.all(pumps);
   } finally {

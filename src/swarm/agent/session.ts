@@ -56,6 +56,7 @@ interface SessionOptions {
   /** Serves a reverse tunnel from a manager. */
   readonly answer?: Executor["answer"];
   readonly blockedPaths?: Executor["blockedPaths"];
+  readonly removedTaskLogs?: Executor["removedTaskLogs"];
   readonly heldNetworks?: () => HeartbeatRequest["heldNetworks"];
   readonly clock: Clock;
   readonly log: Logger;
@@ -127,6 +128,7 @@ export async function runAgentSession(options: SessionOptions): Promise<never> {
       serveLogSubscriptions({
         broker: connection.client(LogBroker),
         worker,
+        removedTaskLogs: options.removedTaskLogs,
         nodeId,
         clock: options.clock,
         log,
@@ -148,7 +150,7 @@ export async function runAgentSession(options: SessionOptions): Promise<never> {
  */
 async function heartbeat(
   dispatcher: GrpcClient<typeof Dispatcher>,
-  request: Pick<HeartbeatRequest, "sessionId" | "blockedPaths" | "heldNetworks">,
+  request: Pick<HeartbeatRequest, "sessionId" | "blockedPaths" | "heldNetworks" | "loggedServiceIds">,
   clock: Clock,
   signal: AbortSignal,
 ) {
@@ -160,13 +162,19 @@ async function heartbeats(
   dispatcher: GrpcClient<typeof Dispatcher>,
   sessionId: string,
   isShownDown: () => boolean,
-  { clock, log, blockedPaths, heldNetworks }: Pick<SessionOptions, "clock" | "log" | "blockedPaths" | "heldNetworks">,
+  { clock, log, blockedPaths, heldNetworks, removedTaskLogs }: SessionOptions,
   signal: AbortSignal,
 ): Promise<never> {
   for (;;) {
     const sentAt = clock.steady();
-    const request = { sessionId, blockedPaths: blockedPaths?.() ?? [], heldNetworks: heldNetworks?.() ?? [] };
-    const { period } = await heartbeat(dispatcher, request, clock, signal);
+    const request = {
+      sessionId,
+      blockedPaths: blockedPaths?.() ?? [],
+      heldNetworks: heldNetworks?.() ?? [],
+      loggedServiceIds: removedTaskLogs?.services() ?? [],
+    };
+    const { period, removedServiceIds } = await heartbeat(dispatcher, request, clock, signal);
+    removedTaskLogs?.removeServices(removedServiceIds);
     const pause = period ? durationMs(period) : RESPONSE_TIMEOUT_MS;
     const receivedAt = clock.steady();
     const warnIfLate = (text: string, ms: number) =>

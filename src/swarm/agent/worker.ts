@@ -212,6 +212,11 @@ export class Worker {
     return [...this.#entries.values()].flatMap((entry) => entry.runner ?? []);
   }
 
+  /** The runners of the tasks that are no longer assigned, and are still being removed. */
+  leavingRunners(): TaskRunner[] {
+    return [...this.#leaving].map(({ runner }) => runner);
+  }
+
   /** Stops the runners. The tasks keep running. */
   async close(): Promise<void> {
     this.#closing.abort(new Error("the agent is stopping"));

@@ -87,6 +87,9 @@ export const featureTable = {
   "port-wait": {
     help: "reports on which of its successor's ports a task does not listen; as a manager, has the successor wait for the others",
   },
+  "retained-logs": {
+    help: "retains the logs of removed tasks; as a manager, collects them from all such nodes",
+  },
   "port-probe": {
     help: "sends and receives the probes that find blocked ports",
   },

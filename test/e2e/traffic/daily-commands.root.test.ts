@@ -1,7 +1,9 @@
 /** `skein compose` with a service whose data is on a worker. `long/daily-commands` has the other cases. */
 import assert from "node:assert/strict";
+import { readdirSync } from "node:fs";
 import { test } from "node:test";
 import { LabProject } from "../../support/compose-project.ts";
+import { eventually } from "../../support/wait.ts";
 import { useLab } from "./lab.ts";
 
 test("a service is stopped cleanly, runs a one-off on its data, starts again unchanged, and is removed with its volume", async () => {
@@ -44,4 +46,31 @@ test("a service is stopped cleanly, runs a one-off on its data, starts again unc
   await project.shell("skein compose down --volumes --yes");
   assert.doesNotMatch(await lab.ok("worker-1", "volume", "ls"), /cold_data/);
   assert.doesNotMatch(await project.shell("docker service ls; docker network ls; docker config ls"), /cold/);
+});
+
+test("logs outlive their tasks on a node that has none left, until the service is removed", async () => {
+  const lab = await useLab();
+  await lab.swarm();
+  await using project = await LabProject.create(lab, "past", {});
+  const run = "sh -c 'echo version $V; exec sleep 999'";
+  await project.shell(
+    `docker service create -d --no-resolve-image --init --name past --constraint node.hostname==worker-1 -e V=1 busybox ${run}`,
+  );
+  const logs = () => project.shell("skein logs past");
+  await eventually("the first version has run", async () => /version 1/.test(await logs()));
+  await project.shell("docker service update -d --no-resolve-image --env-add V=2 past");
+  await eventually("the second version has run", async () => /version 2/.test(await logs()));
+  const before = await logs();
+  assert.match(before, /^past\.1\.(\w{12})@worker-1 \| version 1\npast\.1\.(?!\1)\w{12}@worker-1 \| version 2\n$/);
+
+  await project.shell("docker service scale -d past=0");
+  await eventually("no container is left", async () => (await lab.ok("worker-1", "ps", "-aqf", "name=past")) === "");
+  assert.equal(await logs(), before);
+  assert.match(await project.shell("skein logs --tail 1 past"), /^[^\n]*version 2\n$/);
+  assert.equal(await project.shell("docker service logs past"), "");
+
+  const retained = () => readdirSync(`${lab.host("worker-1").stateDir}/retained-logs`);
+  assert.notDeepEqual(retained(), []);
+  await project.shell("docker service rm past");
+  await eventually("the logs are deleted", () => retained().length === 0);
 });

@@ -47,6 +47,7 @@ function setup() {
     plugins: { volumeDrivers: () => [] },
     pruneExemptions: { set: () => void calls.push("forget the pins") },
     pinnedDirectories: { watch() {} },
+    retainedLogs: { services: () => [], async removeServices() {} },
     diskPressure: { problem: undefined },
   } as unknown as Engine;
   const networks = {

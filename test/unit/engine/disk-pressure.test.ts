@@ -16,7 +16,7 @@ const disk = (size: number, free: number, files = 0, ffree = 0): DiskUsage => ({
 
 async function problemOf(usage: DiskUsage): Promise<string | undefined> {
   const usageOf = async (dir: string) => (dir === "/data" ? usage : Promise.reject(new Error("ENOENT")));
-  using pressure = new DiskPressure(["/missing", "/data"], new VirtualClock(), nullLogger, usageOf);
+  using pressure = new DiskPressure(["/missing", "/data"], new VirtualClock(), nullLogger, { usageOf });
   await pressure.check();
   return pressure.problem;
 }
@@ -34,7 +34,7 @@ test("the limit is absolute on a large disk and a share of a small one, for spac
 test("pressure begins at the next poll, and ends only with a margin of space and time", async () => {
   const clock = new VirtualClock();
   let free = 5 * GIB;
-  using pressure = new DiskPressure(["/data"], clock, nullLogger, async () => disk(100 * GIB, free));
+  using pressure = new DiskPressure(["/data"], clock, nullLogger, { usageOf: async () => disk(100 * GIB, free) });
   const changes: boolean[] = [];
   pressure.onChange(() => changes.push(pressure.problem !== undefined));
   const stay = async (mebibytes: number, ms: number) => {
@@ -54,7 +54,7 @@ test("pressure begins at the next poll, and ends only with a margin of space and
 test("a file system that hangs is queried once", async () => {
   const clock = new VirtualClock();
   let calls = 0;
-  using _ = new DiskPressure(["/data"], clock, nullLogger, () => new Promise(() => calls++));
+  using _ = new DiskPressure(["/data"], clock, nullLogger, { usageOf: () => new Promise(() => calls++) });
   await clock.advanceAsync(60_000);
   assert.equal(calls, 1);
 });

@@ -17,6 +17,7 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { selects, serveLogSubscriptions } from "../../../src/swarm/agent/log-publisher.ts";
 import type { TaskRunner } from "../../../src/swarm/agent/task-runner.ts";
 import type { Worker } from "../../../src/swarm/agent/worker.ts";
+import type { RemovedTaskLogs } from "../../../src/swarm/types.ts";
 import { eventually } from "../../support/wait.ts";
 import { task } from "./support.ts";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
@@ -37,7 +38,7 @@ function runner(id: string, serviceId: string, lines: string[], attrs: LogAttr[]
   return { task: task(id, { serviceId }), controller } as unknown as TaskRunner;
 }
 
-function serve(runners: TaskRunner[]) {
+function serve(runners: TaskRunner[], leaving: TaskRunner[] = [], removedTaskLogs?: RemovedTaskLogs) {
   const subscriptions = new AsyncQueue<SubscriptionMessage>();
   const published: string[] = [];
   const sizes: number[] = [];
@@ -59,22 +60,26 @@ function serve(runners: TaskRunner[]) {
       response: Promise.resolve({}),
     }),
   } as unknown as GrpcClient<typeof LogBroker>;
-  const worker = { runners: () => runners, started: new Emitter<TaskRunner>() };
+  const worker = { runners: () => runners, leavingRunners: () => leaving, started: new Emitter<TaskRunner>() };
   const abort = new AbortController();
   const served = serveLogSubscriptions({
     broker,
     worker: worker as unknown as Worker,
+    removedTaskLogs,
     nodeId: "n1",
     clock: systemClock,
     log: nullLogger,
     signal: abort.signal,
   });
-  const subscribe = (id: string, options: { follow?: boolean; close?: boolean } = {}) =>
+  const subscribe = (id: string, options: { follow?: boolean; close?: boolean; withRemoved?: boolean } = {}) =>
     subscriptions.push(
       create(SubscriptionMessageSchema, {
         id,
         selector: { serviceIds: ["s1"] },
-        options: create(LogSubscriptionOptionsSchema, { follow: options.follow ?? false }),
+        options: create(LogSubscriptionOptionsSchema, {
+          follow: options.follow ?? false,
+          withRemoved: options.withRemoved ?? false,
+        }),
         close: options.close ?? false,
       }),
     );
@@ -102,6 +107,32 @@ describe("service logs of this node", () => {
     subscribe("sub");
     await eventually("the stream ends", () => published.at(-1) === "ended");
     assert.deepEqual(published.slice(0, 4), ["s1/t2@n1 1", "s1/t1@n1 2", "s1/t1@n1 3", "s1/t2@n1 4"]);
+    subscriptions.end();
+    await assert.rejects(served);
+  });
+
+  it("include those of removed and leaving tasks, in time order, only on request", async () => {
+    async function* sequence(serviceId: string) {
+      for (const time of [1, 4]) {
+        const line = { stream: LogStream.STDOUT, data: Buffer.from(String(time)), timestamp: timestampFromMs(time) };
+        yield { serviceId, taskId: `gone${time}`, slot: 1n, lines: [line] };
+      }
+    }
+    const { published, served, subscribe, subscriptions } = serve(
+      [runner("t1", "s1", ["3"])],
+      [runner("t2", "s1", ["2"])],
+      {
+        services: () => ["s1", "other"],
+        removeServices() {},
+        read: (serviceId) => new Promise((resolve) => setImmediate(resolve, [sequence(serviceId)])),
+      },
+    );
+    subscribe("plain");
+    await eventually("the stream ends", () => published.at(-1) === "ended");
+    assert.deepEqual(published.splice(0).slice(0, -2), ["s1/t1@n1 3"]);
+    subscribe("all", { withRemoved: true });
+    await eventually("the stream ends", () => published.at(-1) === "ended");
+    assert.deepEqual(published.slice(0, -2), ["s1/gone1@n1 1", "s1/t2@n1 2", "s1/t1@n1 3", "s1/gone4@n1 4"]);
     subscriptions.end();
     await assert.rejects(served);
   });

@@ -2,6 +2,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { LogSubscriptionOptionsSchema, PublishLogsMessageSchema } from "#proto/docker/swarmkit/logbroker_pb.js";
+import { NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
+import { unaskedNodes } from "../../../src/api/swarm/missing-logs.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
@@ -112,4 +115,29 @@ test("a node that reconnects while its old connection looks alive is resubscribe
   const once = await asked();
   void once.listen().next();
   await assert.rejects(once.first, /: node n1 disconnected unexpectedly$/);
+});
+
+test("the logs of removed tasks are requested from every node that may have some; one that is down is only noted", async () => {
+  const store = await ObjectStore.open(new MemoryBackend(), new VirtualClock(), nullLogger);
+  const engine = { plugins: [{ type: "Feature", name: "retained-logs" }] };
+  const nodes = [
+    create(NodeSchema, { id: "up", description: { engine } }),
+    create(NodeSchema, { id: "older" }),
+    create(NodeSchema, {
+      id: "down",
+      description: { engine, hostname: "two" },
+      status: { state: NodeStatus_State.DOWN },
+    }),
+  ];
+  await store.batch(nodes, (tx, node) => tx.create("node", node));
+  const broker = new LogBroker(store, undefined as never, new VirtualClock());
+  const selector = { serviceIds: ["s1"], nodeIds: [], taskIds: [] };
+  const plain = create(LogSubscriptionOptionsSchema);
+  const all = { ...plain, withRemoved: true };
+  const { signal } = new AbortController();
+  assert.deepEqual(await Array.fromAsync(broker.subscribe(selector, plain, signal)), []);
+  await assert.rejects(Array.fromAsync(broker.subscribe(selector, all, signal)), /reasons: node up is not available$/);
+  const swarm = { nodes: () => nodes, tasks: () => [] };
+  assert.deepEqual(unaskedNodes(swarm, selector, plain), []);
+  assert.match(unaskedNodes(swarm, selector, all).join(), /^node two is down[^,]*, their lines are missing$/);
 });

@@ -1,10 +1,13 @@
 /** What a host's engine, builder and console retain. */
 import assert from "node:assert/strict";
-import { utimesSync } from "node:fs";
+import { utimesSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { nullLogger as log } from "../../../src/base/log.ts";
 import { ContextCache } from "../../../src/builder/cache/context-cache.ts";
 import { LoginRateLimiter } from "../../../src/console/team/login-rate-limit.ts";
 import { SessionStore } from "../../../src/console/team/sessions.ts";
+import { DeferredCleanup } from "../../../src/engine/deferred-cleanup.ts";
+import { RetainedLogs } from "../../../src/engine/logs/retained-logs.ts";
 import { EventStore } from "../../../src/engine/store/events.ts";
 import { createEvents } from "../../../src/engine/events.ts";
 import { FlowStore } from "../../../src/diagnostics/flows/store.ts";
@@ -35,6 +38,29 @@ export const storedEvents: AgingRule = ({ clock, dir }) => {
         7,
         8,
       );
+    },
+  };
+};
+
+export const removedTaskLogs: AgingRule = ({ clock, dir }) => {
+  const open = () => new RetainedLogs(join(dir, "retained"), clock, log, new DeferredCleanup(clock, log));
+  let store = open();
+  const source = join(dir, "log");
+  return {
+    close: () => store[Symbol.asyncDispose](),
+    async restart() {
+      await store[Symbol.asyncDispose]();
+      store = open();
+    },
+    async live(day) {
+      const now = Math.ceil(clock.now());
+      const id = String(day);
+      writeFileSync(source, "line\n");
+      const times = { createdAt: now, endedAt: now, removedAt: now };
+      store.add(id, source, { serviceId: id, taskId: id, slot: 1, version: id, attributes: {}, ...times });
+      clock.advance(HOUR_MS);
+      await store.settled();
+      assertRetained(store.services().map(Number), day, 6, 7);
     },
   };
 };

@@ -69,5 +69,5 @@ export function storeTask(
       service: request.service,
     },
   }));
-  return { attachments, files, policy: task.policy };
+  return { attachments, files, policy: task.policy, version: task.version };
 }

@@ -9,6 +9,7 @@ import type { Container } from "../../store/container.ts";
 import { ownVolumes } from "../files/mounts.ts";
 import { volumeUsers } from "../../store/containers.ts";
 import { isActiveStatus, next } from "../../store/container-states.ts";
+import { retainedTaskOf } from "../../store/retained-task.ts";
 import { forceKill } from "./stop.ts";
 import { removeTaskFiles } from "../files/task-files.ts";
 
@@ -61,6 +62,8 @@ export async function removeNow(
   record.state.status = next(record.state.status, "remove");
   container.cancelRestart?.();
   if (record.task) removeTaskFiles(ctx, record.id);
+  const task = retainedTaskOf(container, ctx.clock.now());
+  if (task) ctx.retainedLogs.add(record.id, container.log.path, task);
   const dropped = ctx.registry.drop(container);
   // Emit before any event of a new container that reuses the name.
   emitContainer(ctx, container, "destroy");

@@ -142,14 +142,17 @@ export class Dispatcher {
     const nodeOf = (context: CallContext) => this.#authorizer.require(context, anyNode).cn;
     return {
       session: (request, context) => this.#session(nodeOf(context), request, context),
-      heartbeat: ({ sessionId, blockedPaths, heldNetworks }, context) => {
+      heartbeat: ({ sessionId, blockedPaths, heldNetworks, loggedServiceIds }, context) => {
         const nodeId = nodeOf(context);
         const ms = this.reportTimes.beat(nodeId, this.#liveness.beat(nodeId, sessionId));
         const addr = this.#claims.beat(nodeId)?.addr;
         if (addr) this.#records.managerAddress(nodeId, addr);
         this.#records.blockedPaths(nodeId, blockedPaths);
         this.#records.holdings(nodeId, heldNetworks);
-        return { period: { seconds: BigInt(Math.floor(ms / 1000)), nanos: Math.floor((ms % 1000) * 1e6) } };
+        return {
+          period: { seconds: BigInt(Math.floor(ms / 1000)), nanos: Math.floor((ms % 1000) * 1e6) },
+          removedServiceIds: loggedServiceIds.filter((id) => !this.#store.view.get("service", id)),
+        };
       },
       updateTaskStatus: async ({ sessionId, updates }, context) => {
         const nodeId = nodeOf(context);

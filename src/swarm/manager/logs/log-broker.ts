@@ -20,13 +20,14 @@ import {
   type SubscriptionMessage,
   SubscriptionMessageSchema,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { paced } from "../../../base/bulk.ts";
 import { AsyncQueue } from "../../../base/async.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { GrpcError, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import { swarmId } from "../../../base/id.ts";
+import { hasFeature } from "../../specs/features.ts";
 import { searchOf } from "../../streams/log-search.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
@@ -119,7 +120,14 @@ export class LogBroker {
     signal.addEventListener("abort", stop, { once: true });
     try {
       if (signal.aborted) return;
-      for (const nodeId of new Set([...selector.nodeIds, ...tasks.map((task) => task.nodeId)])) {
+      const retaining = this.#store.view
+        .all("node")
+        .filter((node) => !isLost(node) && mayRetain(node, selector, options));
+      for (const nodeId of new Set([
+        ...selector.nodeIds,
+        ...tasks.map((task) => task.nodeId),
+        ...retaining.map(({ id }) => id),
+      ])) {
         const node = this.#store.view.get("node", nodeId);
         const isDown = node !== undefined && isLost(node);
         if (nodeId && (isDown || !this.#sendSubscription(subscription, nodeId, true)))
@@ -254,7 +262,9 @@ export class LogBroker {
     for (const subscription of this.#subscriptions.values()) this.#done(subscription, nodeId, DISCONNECTED);
   }
 
-  #concerns({ asked, selector }: Subscription, nodeId: string): boolean {
+  #concerns({ asked, selector, options }: Subscription, nodeId: string): boolean {
+    const node = this.#store.view.get("node", nodeId);
+    if (node && mayRetain(node, selector, options)) return true;
     if (asked.has(nodeId) || selector.nodeIds.includes(nodeId)) return true;
     return this.#store.view.tasksOfNode(nodeId).some((task) => selectsLogs(selector, task));
   }
@@ -300,6 +310,10 @@ export class LogBroker {
 }
 
 const noSubscription = (id: string) => new GrpcError(status.NOT_FOUND, `no matching subscription found: ${id}`);
+
+/** Whether a node may have requested lines without having a task. The managers do not know where removed tasks ran. */
+export const mayRetain = (node: Node, { serviceIds }: Selector, { withRemoved }: LogSubscriptionOptions): boolean =>
+  withRemoved && serviceIds.length > 0 && hasFeature(node, "retained-logs");
 
 export const selectedTasks = (view: Reader, selector: Selector): Task[] =>
   view.all("task").filter((task) => selectsLogs(selector, task));

@@ -51,7 +51,8 @@ export class LogDeduplicator {
     exists: (taskId: string) => boolean,
   ) {
     const isTail = options.tail < 0n;
-    this.again = isTail ? { ...options, tail: options.tail - CAUGHT_UP_LINES } : options;
+    // The positions of removed tasks are forgotten, so their lines are not requested again.
+    this.again = { ...options, withRemoved: false, ...(isTail && { tail: options.tail - CAUGHT_UP_LINES }) };
     this.#older = new Set(isTail ? tasks.map(({ id }) => id) : []);
     this.#began = now;
     this.#exists = exists;

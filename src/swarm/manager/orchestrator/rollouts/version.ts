@@ -31,7 +31,7 @@ const specDigest = memoize((given: TaskSpec): string => {
 const labelsDigest = memoize(({ labels }: Annotations): string => shortDigest(taskLabelsKey(labels)));
 const emptySpec = create(TaskSpecSchema);
 
-const versionKey = (spec: TaskSpec | undefined, annotations: Annotations | undefined): string =>
+export const versionKey = (spec: TaskSpec | undefined, annotations: Annotations | undefined): string =>
   specDigest(spec ?? emptySpec) + (annotations ? labelsDigest(annotations) : "");
 
 /** A key that identifies the spec's version. It is equal for specs whose tasks run the same thing. */
