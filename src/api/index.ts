@@ -20,6 +20,7 @@ import { distributionRoutes } from "./distribution.ts";
 import { doctorRoutes } from "./doctor.ts";
 import { execRoutes } from "./exec.ts";
 import { flowRoutes } from "./flows.ts";
+import { forwardRoutes } from "./forward.ts";
 import { hostPathRoutes } from "./host-paths.ts";
 import type { ApiTlsFiles } from "./http/endpoint.ts";
 import type { ApiRequest } from "./http/request.ts";
@@ -71,6 +72,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     // Streams and execs precede containers: `:name*` matches slashes, and the more specific pattern must win.
     ...streamRoutes(engine),
     ...execRoutes(engine),
+    ...forwardRoutes(engine),
     ...oneOffNodeRoutes(engine),
     ...archiveRoutes(engine),
     ...containerRoutes(engine),

@@ -12,6 +12,7 @@ import { doctorCommand } from "./doctor/command.ts";
 import { contextOption, type EngineFlags, hostOption } from "./engine-selection.ts";
 import { addExamples } from "./examples.ts";
 import { flowsCommand } from "./flows.ts";
+import { forwardCommand } from "./forward.ts";
 import { hostsCommand } from "./hosts/command.ts";
 import { httpsCommand } from "./https.ts";
 import { jobCommand } from "./jobs.ts";
@@ -67,6 +68,7 @@ export function createProgram(): Command {
     .addCommand(alertsCommand())
     .addCommand(waitCommand())
     .addCommand(logsCommand())
+    .addCommand(forwardCommand())
     .addCommand(consoleCommand())
     .commandsGroup("Services, nodes and data:")
     .addCommand(serviceCommand())

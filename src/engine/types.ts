@@ -3,7 +3,7 @@
  * (src/engine/swarm/) uses the same calls for its tasks. The engine builds the Docker JSON that clients receive. `ref`
  * is a name, a full id or an unambiguous id prefix; an unknown one throws Docker's "No such …".
  */
-import type { Readable, Writable } from "node:stream";
+import type { Duplex, Readable, Writable } from "node:stream";
 import type { PinnedDirectory, PossibleTwin, StartCheck, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Emitter } from "../base/async.ts";
 import type { Platform } from "../base/platform.ts";
@@ -169,6 +169,16 @@ export interface ContainerCreate {
   readonly flatReadOnly?: boolean;
 }
 
+/** What a forwarded connection reaches. */
+export interface PortTarget {
+  readonly container: string;
+  /** A manager adds this name, which selects the task and its replacements. */
+  readonly task?: string;
+  readonly address: string;
+  /** Why a connection would be refused at the moment. */
+  readonly problem?: string;
+}
+
 export interface LogOptions {
   readonly stdout: boolean;
   readonly stderr: boolean;
@@ -304,6 +314,10 @@ export interface Containers {
   top(ref: string, psArgs: string): Promise<{ Titles: string[]; Processes: string[][] }>;
   /** Yields one document unless streaming. The first document of a stream has empty precpu statistics. */
   stats(ref: string, options: { stream: boolean; oneShot: boolean; signal: AbortSignal }): AsyncIterable<Json>;
+
+  portTarget(ref: string, port: number): PortTarget;
+  /** Opens a TCP connection to the container's network address. */
+  connectToPort(ref: string, port: number): Promise<Duplex>;
 
   execCreate(ref: string, config: ExecConfig): Promise<{ Id: string }>;
   execStart(

@@ -4,6 +4,9 @@
  * worker and meet each fault together. `--long` adds the long cases.
  */
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { connect } from "node:net";
+import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { childrenOf, terminate, processRef, signal } from "../../src/base/process/process.ts";
 import { startDaemon, stopHost } from "../../src/lab/host.ts";
@@ -136,6 +139,36 @@ async function start(dockerd: readonly string[], services: Name[]): Promise<void
 
 before(() => start([], ["constrained", "staying"]));
 after(() => lab?.[Symbol.asyncDispose]());
+
+/** A session of PostgreSQL's protocol: the startup message, one query, and Terminate. */
+function session(query: string): Buffer {
+  const message = (type: string, body: string) => {
+    const length = Buffer.alloc(4);
+    length.writeInt32BE(4 + body.length);
+    return [Buffer.from(type), length, Buffer.from(body)];
+  };
+  return Buffer.concat(
+    [message("", "\0\x03\0\0user\0postgres\0\0"), message("Q", `${query}\0`), message("X", "")].flat(),
+  );
+}
+
+test("skein forward reaches a server on another node from its network address, and leaves an event", async () => {
+  const since = String(Date.now() / 1000);
+  const forward = spawn("bin/skein", ["forward", "-H", `unix://${lab.host("manager").socket}`, "staying", "0:5432"]);
+  try {
+    let output = "";
+    for (const stream of [forward.stdout, forward.stderr]) stream.on("data", (data) => (output += data));
+    await eventually("it has started", () => output.endsWith("\n"));
+    const port = Number(/^Forwarding 127\.0\.0\.1:(\d+) to port 5432 of staying\.1\./.exec(output)?.[1]);
+    assert.ok(port, output);
+    const response = await text(connect(port, "127.0.0.1").end(session("select 'from ' || inet_client_addr()")));
+    assert.match(response, /from (?!127\.)\d+\./);
+  } finally {
+    forward.kill();
+  }
+  const events = await manager("events", "--since", since, "--until", "0s", "--filter", "event=task_forward");
+  assert.match(events, /node=worker-1, port=5432, task=staying\.1\./);
+});
 
 for (const seconds of isLong ? [1, 3, 10] : [10]) {
   test(`a link cut of ${seconds} s restarts nothing`, () =>

@@ -1,12 +1,13 @@
 /** /skein/v1: dry runs of service and node updates, and tunnels to a single node's API. */
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import type { Preview } from "../../swarm/types.ts";
-import { json, type Reply, upgrade } from "../http/reply.ts";
+import { joinedReply } from "../forward.ts";
+import { json, type Reply } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
+import { clientTunnel } from "./client-tunnels.ts";
 import { nodeSpec, nodeSpecToProto } from "./convert/node.ts";
 import { controlOf, findNode, findService, nodeName, type SwarmApi, swarmRoute, versionParameter } from "./lookup.ts";
 import { readSpec } from "./services.ts";
-import { unavailable } from "../../base/errors.ts";
 
 /** Maximum number of steps listed. Beyond that, a large change is only reported as counts. */
 const MAX_STEPS = 500;
@@ -44,11 +45,7 @@ function previewReply(api: SwarmApi, preview: Preview): Reply {
   return json(plan);
 }
 
-/** Clients get only part of a node's tunnels, so that console users cannot block volume moves, deploys or `exec`. */
-const MAX_CLIENT_TUNNELS = 48;
-
 export function planRoutes(api: SwarmApi): ApiRoute[] {
-  const clientTunnels = new Set<{ nodeId: string }>();
   return [
     // What an update with this service spec would do.
     swarmRoute("POST", "/skein/v1/services/:id/plan", async (request) => {
@@ -74,23 +71,7 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("POST", "/skein/v1/nodes/:id/connect", async (request) => {
       const control = controlOf(api);
       const node = findNode(control, request.params.id);
-      if ([...clientTunnels].filter(({ nodeId }) => nodeId === node.id).length >= MAX_CLIENT_TUNNELS)
-        throw unavailable(`node ${node.id} already has ${MAX_CLIENT_TUNNELS} open requests`);
-      const tunnel = { nodeId: node.id };
-      clientTunnels.add(tunnel);
-      const there = await control.connect(node.id, request.signal).catch((error) => {
-        clientTunnels.delete(tunnel);
-        throw error;
-      });
-      if (there.destroyed) clientTunnels.delete(tunnel);
-      else there.once("close", () => clientTunnels.delete(tunnel));
-      return upgrade("tcp", (here) => {
-        here.on("error", () => there.destroy());
-        here.once("close", () => there.destroy());
-        // After a clean end, buffered data may still be in flight to the client.
-        there.once("close", () => there.readableEnded || here.destroy());
-        here.pipe(there).pipe(here);
-      });
+      return joinedReply(request, () => clientTunnel(control, node.id, request.signal));
     }),
   ];
 }

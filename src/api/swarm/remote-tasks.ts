@@ -1,22 +1,26 @@
 /**
  * On a manager, `docker exec`, `logs`, `top`, `stats` and `inspect` accept `SERVICE.SLOT`, `SERVICE.NODE` and
  * `SERVICE.any`, and reach the task on whichever node it runs. A local container of the same name takes precedence, and
- * no other route is forwarded.
+ * no other route is forwarded, except those of `skein forward`.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isObject } from "../../base/collections/object.ts";
+import { hijackConnection } from "../../base/engine-client.ts";
 import { SkeinError, unavailable } from "../../base/errors.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { Engine } from "../../engine/types.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
 import { isLost, stateOf } from "../../swarm/manager/tasks.ts";
 import { resolveTaskName } from "../../swarm/status/task-names.ts";
+import { hasFeature } from "../../swarm/specs/features.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 import type { ControlApi } from "../../swarm/types.ts";
-import type { Reply } from "../http/reply.ts";
+import { joinedReply } from "../forward.ts";
+import { json, type Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
+import { clientTunnel } from "./client-tunnels.ts";
 import { nodeName } from "./lookup.ts";
 import { caughtUp } from "./read-barrier.ts";
 import { type RelayTarget, relayHijack, relayJson, relayStream } from "./relay.ts";
@@ -27,6 +31,7 @@ const MAX_REMEMBERED = 2_000;
 const CATCH_UP_MS = 1_000;
 
 const containerRoute = /^(?:GET \/containers\/:name\*\/(json|logs|top|stats)|POST \/containers\/:name\*\/(exec))$/;
+const FORWARD_ROUTE = "/skein/v1/containers/:name/forward";
 const execRoute = /^\/exec\/:id\/(start|resize|json)$/;
 
 class Remembered<T> {
@@ -59,13 +64,28 @@ function claimedId(reply: Reply, task: Task, isTaken: (id: string) => boolean): 
 
 const bodyOf = (request: ApiRequest): Promise<unknown> => request.json((value) => value);
 
-function targetOf(control: ControlApi, task: Task, path: string): RelayTarget {
+function targetOf(control: Pick<ControlApi, "node" | "connect">, task: Task, path: string): RelayTarget {
   const node = control.node(task.nodeId);
   const name = node ? nodeName(node) : task.nodeId;
   const where = `task ${taskContainerName(task)} is on node ${name}`;
   if (!node || isLost(node)) throw unavailable(`${where}, which is down`);
   if (!isSkeinNode(node)) throw unavailable(`${where}, which runs Docker: run the command on that node`);
   return { node: tunnelTo(control, node), path };
+}
+
+function relayPort(control: ControlApi, task: Task, request: ApiRequest): Promise<Reply> {
+  const container = taskContainerName(task);
+  const tunnels = {
+    node: (id: string) => control.node(id),
+    connect: (id: string, signal: AbortSignal) => clientTunnel(control, id, signal),
+  };
+  const target = targetOf(tunnels, task, FORWARD_ROUTE.replace(":name", encodeURIComponent(container)));
+  const node = control.node(task.nodeId);
+  if (node && !hasFeature(node, "port-forward"))
+    throw unavailable(`task ${container} is on node ${nodeName(node)}, which runs an older version of Skein`);
+  if (request.method === "GET") return relayJson(target, request);
+  const path = `${target.path}?${request.query.raw}`;
+  return joinedReply(request, () => hijackConnection(target.node, { method: "POST", path, signal: request.signal }));
 }
 
 /** Returns undefined if `name` is not a task name. Stopped tasks are found too, because they still have logs. */
@@ -99,13 +119,13 @@ export function withRemoteTasks(engine: Engine, routes: readonly ApiRoute[]): Ap
     }
   };
 
-  const record = (control: ControlApi, task: Task, verb: string, body: unknown) => {
+  const record = (control: ControlApi, task: Task, verb: string, details: Record<string, string>) => {
     const node = control.node(task.nodeId);
     const attributes = {
       name: task.serviceAnnotations?.name ?? "",
       task: taskContainerName(task),
       node: node ? nodeName(node) : task.nodeId,
-      ...(isObject(body) && Array.isArray(body.Cmd) && { command: body.Cmd.join(" ") }),
+      ...details,
     };
     engine.events.emit({ type: "service", action: `task_${verb}`, id: task.serviceId, attributes });
   };
@@ -130,8 +150,26 @@ export function withRemoteTasks(engine: Engine, routes: readonly ApiRoute[]): Ap
       if (verb === "exec") execs.set(claimedId(reply, task, isTaken), { task, isLost: false });
     }
     // An inspect emits no event, because the CLI sends one before each of the other requests.
-    if (verb !== "json") record(control, task, verb, body);
+    if (verb !== "json")
+      record(control, task, verb, isObject(body) && Array.isArray(body.Cmd) ? { command: body.Cmd.join(" ") } : {});
     return reply;
+  }
+
+  async function forPort(route: ApiRoute, request: ApiRequest): Promise<Reply> {
+    const given = request.params.name ?? "";
+    const control = controlIfAny(engine.swarm);
+    if (control) await caughtUp(engine.swarm, request.signal, CATCH_UP_MS).catch(() => {});
+    // A service precedes a local container here, because a name such as `db` is also the prefix of an ID.
+    const name = control?.named("service", given) ? `${given}.any` : given;
+    const task = control && !isLocal(name) ? findTask(control, name) : undefined;
+    if (!control || !task) return route.handle(request);
+    const container = taskContainerName(task);
+    const reply = await (isLocal(container)
+      ? route.handle(request.with({ name: container }, undefined))
+      : relayPort(control, task, request));
+    if (request.method === "POST") record(control, task, "forward", { port: request.query.string("port") });
+    if (reply.kind !== "json" || !isObject(reply.value)) return reply;
+    return json({ ...reply.value, task: `${name.split(".")[0]}.${task.slot || task.nodeId}` });
   }
 
   async function forExec(route: ApiRoute, verb: string, request: ApiRequest): Promise<Reply> {
@@ -152,6 +190,7 @@ export function withRemoteTasks(engine: Engine, routes: readonly ApiRoute[]): Ap
   }
 
   return routes.map((route) => {
+    if (route.pattern === FORWARD_ROUTE) return { ...route, handle: (request) => forPort(route, request) };
     const [, read, write] = containerRoute.exec(`${route.method} ${route.pattern}`) ?? [];
     const verb = read ?? write;
     if (verb) return { ...route, handle: (request) => forContainer(route, verb, request) };

@@ -23,6 +23,7 @@ import {
   launchDetached,
   requireRunning,
 } from "./io/exec.ts";
+import { connectToPort, portTarget } from "./io/port.ts";
 import { checkedSize, terminalSizeOf } from "./io/terminal.ts";
 import { checkContainer } from "./lifecycle/check.ts";
 import { createContainer } from "./lifecycle/create.ts";
@@ -134,6 +135,9 @@ export function createContainers(
     },
     top: async (ref, psArgs) => top(ctx, get(ref), psArgs),
     stats: (ref, options) => streamStats(ctx, get(ref), options),
+
+    portTarget: (ref, port) => portTarget(get(ref), port),
+    connectToPort: async (ref, port) => connectToPort(ctx, get(ref), port),
 
     async execCreate(ref, config) {
       const container = get(ref);

@@ -90,6 +90,9 @@ export const featureTable = {
   "retained-logs": {
     help: "retains the logs of removed tasks; as a manager, collects them from all such nodes",
   },
+  "port-forward": {
+    help: "serves the connections of `skein forward`",
+  },
   "port-probe": {
     help: "sends and receives the probes that find blocked ports",
   },

@@ -46,7 +46,13 @@ test("reads are allowed, writes are refused, and exec depends on the host's sett
     assert.equal((await call(remote, "POST", path)).status, path.endsWith("archive") ? 404 : 403, path);
   }
   assert.equal((await call(remote, "POST", "/containers/x/exec")).status, 404, "there is no such container");
-  for (const path of ["/containers/x/exec", "/exec/x/start", "/exec/x/resize", "/v1.47/exec/x/start"]) {
+  for (const path of [
+    "/containers/x/exec",
+    "/exec/x/start",
+    "/exec/x/resize",
+    "/v1.47/exec/x/start",
+    "/skein/v1/containers/x/forward?port=1",
+  ]) {
     const refused = await call({ isRemote: true, exec: false }, "POST", path);
     assert.equal(refused.status, 403, path);
     assert.match(refused.text, /--no-remote-exec/);
