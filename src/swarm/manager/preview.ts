@@ -33,7 +33,8 @@ import { dataWait, exclusionText } from "./data/pins/excluded-data.ts";
 import { moveWarning } from "./data/placement/predecessor.ts";
 import { FilterPipeline } from "./scheduler/filters.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
-import { PinnedPlacer } from "./data/placement/placer.ts";
+import { keepRoomFrom, PinnedPlacer } from "./data/index.ts";
+import { schedulePass } from "./scheduler/pass.ts";
 import { book, type Placed } from "./scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isOver, slotOf, stateOf } from "./tasks.ts";
 
@@ -71,10 +72,16 @@ export function previewService(service: Service, view: Reader, clock: Clock): Pr
   const plan = planOf({ ...inputs, pins: () => pins });
   const placer = new PinnedPlacer(view, pins);
   const isUnchanged = plan.wishes.length === 0 && plan.gone.length === 0;
-  const site = siteOf(service, view, isUnchanged ? new NodeSet() : NodeSet.of(view), placer, clock);
-  const { steps, blockedBy } = settle(plan, site, pace);
+  // The update may free room for the tasks of any service, or end the wait of its own.
+  const pending = (isUnchanged ? view.tasksOfService(service.id) : view.all("task")).filter(awaitsNode);
+  const nodes = isUnchanged && pending.length === 0 ? new NodeSet() : NodeSet.of(view);
+  const { steps, blockedBy } = settle(plan, siteOf(service, view, nodes, placer, clock), pace);
+  const after = withoutTasks(withObject(view, "service", service), plan.gone);
+  const inputsAfter = { view: after, nodes, placer: placer.withView(after), clock };
+  const starts = pendingStarts(pending, new Set(touchedTasks(plan)), inputsAfter);
+  pushAll(steps, starts);
   return {
-    stay: plan.stay,
+    stay: plan.stay - starts.filter(({ serviceId }) => serviceId === service.id).length,
     steps,
     ...(blockedBy !== undefined && { blockedBy }),
     ...(!startFirst && awaitsImages(service, plan, steps, view) && { fetchesFirst: true }),
@@ -98,7 +105,7 @@ const inputsOf = (service: Service, view: Reader, clock: Clock): OrchestratorInp
 });
 
 export function previewNode(node: Node, view: Reader, clock: Clock): Preview {
-  const after = withNode(view, node);
+  const after = withObject(view, "node", node);
   const own = view
     .tasksOfNode(node.id)
     .filter((task) => task.serviceId !== "" && isDesiredRunning(task) && !isOver(task));
@@ -108,22 +115,25 @@ export function previewNode(node: Node, view: Reader, clock: Clock): Preview {
   const placer = new PinnedPlacer(after);
   const evicted = new Set(tasksToEvict(node, view.get("node", node.id) ?? node, after));
   const pace = { parallelism: 0, startFirst: false };
-  const steps: PreviewStep[] = [];
-  for (const id of concerned) {
+  const plans = [...concerned].flatMap((id) => {
     const service = view.get("service", id);
-    if (!service) continue;
+    return service ? { service, plan: planOf(inputsOf(service, after, clock), evicted) } : [];
+  });
+  const decided = new Set(plans.flatMap(({ plan }) => touchedTasks(plan)));
+  const pending = view.all("task").filter(awaitsNode);
+  const startPending = () => pendingStarts(pending, decided, { view: after, nodes, placer, clock });
+  // Pending tasks are scheduled before new ones exist, and again when others have stopped.
+  const steps = startPending();
+  for (const { service, plan } of plans) {
     const before = planOf(inputsOf(service, view, clock));
-    const plan = planOf(inputsOf(service, after, clock), evicted);
     // Exclude what would happen without this change.
     const anyway = new Set([...before.gone, ...before.wishes.map(({ fresh }) => fresh)].map(slotOf));
     const isNew = (task: Task) => !anyway.has(slotOf(task));
     const wishes = plan.wishes.filter(({ fresh }) => isNew(fresh));
-    pushAll(
-      steps,
-      settle({ ...plan, wishes, gone: plan.gone.filter(isNew) }, siteOf(service, after, nodes, placer, clock), pace)
-        .steps,
-    );
+    const site = siteOf(service, after, nodes, placer, clock);
+    pushAll(steps, settle({ ...plan, wishes, gone: plan.gone.filter(isNew) }, site, pace).steps);
   }
+  if (steps.some(({ from }) => from !== "")) pushAll(steps, startPending());
   const moved = new Set(
     steps.filter(({ from }) => from === node.id).map(({ serviceId, slot }) => `${serviceId}/${slot}`),
   );
@@ -134,6 +144,44 @@ export function previewNode(node: Node, view: Reader, clock: Clock): Preview {
     ...pace,
     ...(managers.before.total !== managers.after.total && { managers }),
   };
+}
+
+const awaitsNode = (task: Task) =>
+  task.serviceId !== "" && stateOf(task) === TaskState.PENDING && isDesiredRunning(task);
+
+const touchedTasks = ({ wishes, gone }: Plan): string[] =>
+  [...wishes.flatMap(({ old }) => old ?? []), ...gone].map(({ id }) => id);
+
+/** Runs the scheduler on the pending tasks that are not `decided`, and adds those that it places. */
+function pendingStarts(
+  pending: readonly Task[],
+  decided: Set<string>,
+  { view, nodes, placer, clock }: { view: Reader; nodes: NodeSet; placer: PinnedPlacer; clock: Clock },
+): PreviewStep[] {
+  if (pending.length === 0) return [];
+  const now = clock.steady();
+  const needsNoRoom = new Set(decided);
+  const placements = schedulePass(
+    pending.filter(({ id }) => !decided.has(id)),
+    {
+      view,
+      nodes,
+      keepRoomFrom: (tasks) => keepRoomFrom(tasks, nodes, needsNoRoom, view, now),
+      place: (groups, all) => {
+        const results = groups.flatMap((tasks) => placer.placeAll(tasks, all, now));
+        for (const { unplaced, awaitsData } of results)
+          if (awaitsData) for (const { id } of unplaced) needsNoRoom.add(id);
+        return results;
+      },
+      refuse: () => {},
+    },
+  );
+  return placements.map(({ task, nodeId: to }) => {
+    decided.add(task.id);
+    const warning = moveWarning(task, to, view);
+    const { serviceId, slot } = task;
+    return { serviceId, slot: Number(slot), from: "", to, what: "starts", why: "", ...(warning && { warning }) };
+  });
 }
 
 function managersOf(view: Reader): ManagerCount {
@@ -296,18 +344,29 @@ function withPorts(task: Task): Task {
   return endpoint && ports.length > 0 ? { ...task, endpoint: { ...endpoint, ports } } : task;
 }
 
-/** A view of the store with this node replaced. */
-function withNode(view: Reader, node: Node): Reader {
-  const swap = <T extends { readonly id: string }>(object: T): T =>
-    object.id === node.id ? (node as unknown as T) : object;
+/** A view of the store with this object replaced. */
+function withObject(view: Reader, itsKind: "node" | "service", changed: Node | Service): Reader {
+  const swap = <T extends { readonly id: string } | undefined>(object: T): T =>
+    object?.id === changed.id ? (changed as unknown as T) : object;
   return {
-    get: (kind, id) => {
-      const object = view.get(kind, id);
-      return kind === "node" && object ? swap(object) : object;
-    },
-    all: (kind) => (kind === "node" ? view.all(kind).map(swap) : view.all(kind)),
-    byName: (kind, name) => view.byName(kind, name),
+    get: (kind, id) => (kind === itsKind ? swap(view.get(kind, id)) : view.get(kind, id)),
+    all: (kind) => (kind === itsKind ? view.all(kind).map(swap) : view.all(kind)),
+    byName: (kind, name) => (kind === itsKind ? swap(view.byName(kind, name)) : view.byName(kind, name)),
     tasksOfService: (id) => view.tasksOfService(id),
     tasksOfNode: (id) => view.tasksOfNode(id),
+  };
+}
+
+/** A view of the store once these tasks have stopped, so that they are no longer the writers of their volumes. */
+function withoutTasks(view: Reader, gone: readonly Task[]): Reader {
+  if (gone.length === 0) return view;
+  const ids = new Set(gone.map(({ id }) => id));
+  const remains = ({ id }: { readonly id: string }) => !ids.has(id);
+  return {
+    ...view,
+    get: (kind, id) => (ids.has(id) ? undefined : view.get(kind, id)),
+    all: (kind) => (kind === "task" ? view.all(kind).filter(remains) : view.all(kind)),
+    tasksOfService: (id) => view.tasksOfService(id).filter(remains),
+    tasksOfNode: (id) => view.tasksOfNode(id).filter(remains),
   };
 }

@@ -14,6 +14,7 @@ export { endDeletedVolume } from "./pins/deleted-volumes.ts";
 
 // Placement.
 export { assignWithData, isPlacedByPins, volumeHoldOn } from "./placement/assignment.ts";
+export { hasPrecedence, keepRoomFrom } from "./placement/kept-room.ts";
 export { type PinnedPlacement, PinnedPlacer } from "./placement/placer.ts";
 export { DataScheduling } from "./placement/scheduling.ts";
 

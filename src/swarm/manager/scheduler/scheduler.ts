@@ -1,23 +1,19 @@
 /** The scheduler assigns a node to each PENDING task, or records in its status why none is suitable. */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { Mount_Type, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { pushAll } from "../../../base/collections/list.ts";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
-import { containerOf } from "../../specs/image-pin.ts";
-import { nodeNameOf, stoppedText } from "../../status/names.ts";
 import { isStateful } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
-import { assignWithData, DataScheduling, isPlacedByPins, type PinnedPlacement, volumeHoldOn } from "../data/index.ts";
-import { followsDataTo, moveWarning } from "../data/planning.ts";
+import { assignWithData, DataScheduling } from "../data/index.ts";
+import { moveWarning } from "../data/planning.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { isDesiredRunning, isInvalid, isOnNode } from "../tasks.ts";
-import { FilterPipeline } from "./filters.ts";
-import { type NodeInfo, NodeSet } from "./nodes.ts";
-import { book, type Placement } from "./place.ts";
-import { hasFreedPlace, yieldingTasks } from "./precedence.ts";
+import { isDesiredRunning, isOnNode } from "../tasks.ts";
+import { NodeSet } from "./nodes.ts";
+import { type Decision, type Refuse, schedulePass, serviceHold } from "./pass.ts";
+import { yieldingTasks } from "./precedence.ts";
 import type { NodeCallers } from "../../volumes/volume-search.ts";
 
 /**
@@ -28,13 +24,7 @@ const MAX_NEW_AMOUNTS = 20;
 /** Long enough to batch tasks that arrive together, and short enough not to delay a service. */
 const DEBOUNCE_MS = 1;
 
-type Decision = Placement & { readonly message: string; readonly remarks?: PinnedPlacement["remarks"] };
-type Refuse = (task: Task, reason: string, cause?: string) => void;
-
 const isWaiting = (task: Task) => task.status?.state === TaskState.PENDING && task.desiredState <= TaskState.COMPLETE;
-
-/** Why none of a service's tasks is assigned; "" if they are. */
-const serviceHold = (service: Service | undefined) => (service?.stopped ? stoppedText : (service?.startHold ?? ""));
 
 export class Scheduler {
   readonly #store: ObjectStore;
@@ -128,7 +118,6 @@ export class Scheduler {
 
   async #tick(): Promise<void> {
     const now = this.#clock.steady();
-    const placements: Decision[] = [];
     const reasons = new Map<string, string>();
     let newAmounts = 0;
     const refuse: Refuse = ({ id, status }, reason, cause = reason) => {
@@ -137,50 +126,15 @@ export class Scheduler {
       if (status?.err === reason) return;
       if (!isSameCause || newAmounts++ < MAX_NEW_AMOUNTS) reasons.set(id, reason);
     };
-    const holdOf = (task: Task) => serviceHold(this.#store.view.get("service", task.serviceId));
-    const due = this.#data.beginPass(this.#due());
-    const [held, tasks] = split(due, (task) => holdOf(task) !== "");
-    for (const task of held) refuse(task, holdOf(task));
-    const [first, others] = split(tasks, (task) => this.#data.hasPrecedence(task));
-    this.#place(first, now, placements, refuse);
-    {
-      using _room = this.#data.keepRoomFrom(others, this.#nodes, now);
-      this.#place(others, now, placements, refuse);
-    }
+    const placements = schedulePass(this.#data.beginPass(this.#due()), {
+      view: this.#store.view,
+      nodes: this.#nodes,
+      keepRoomFrom: (tasks) => this.#data.keepRoomFrom(tasks, this.#nodes, now),
+      place: (groups, all) => this.#data.place(groups, all, now),
+      refuse,
+    });
     await this.#write(placements, reasons);
     await this.#data.finishPass();
-  }
-
-  #place(tasks: Task[], now: number, placements: Decision[], refuse: Refuse): void {
-    if (tasks.length === 0) return;
-    const [preassigned, free] = split(tasks, (task) => task.nodeId !== "" || hasPreference(task, this.#store.view));
-    const all = this.#nodes.all();
-    for (const task of preassigned) {
-      const info = this.#nodes.get(task.nodeId || task.preferredNodeId);
-      const pipeline = new FilterPipeline(task, all);
-      const hold = info && volumeHoldOn(this.#store.view, task, info.node.id);
-      if (info && !hold && pipeline.check(info)) {
-        const message = "scheduler confirmed task can run on preassigned node";
-        placements.push({ ...book(task, info), message });
-      } else if (task.nodeId === "" && !(info && awaitsVacancy(task, info))) free.push(task);
-      else if (hold) refuse(task, hold.reason);
-      else if (info && task.nodeId === "")
-        refuse(task, `waiting for an earlier task to stop on node ${nodeNameOf(info.node)}`);
-      else refuse(task, pipeline.explain(), pipeline.cause());
-    }
-    const groups = Map.groupBy(split(free, hasFreedPlace).flat(), (task) =>
-      task.serviceId && !task.keptVersion
-        ? `${task.serviceId}@${task.specVersion?.index ?? 0n} ${hasFreedPlace(task)}`
-        : task.id,
-    );
-    const message = "scheduler assigned task to node";
-    for (const placed of this.#data.place([...groups.values()], all, now)) {
-      pushAll(
-        placements,
-        placed.placements.map((placement) => ({ ...placement, message, remarks: placed.remarks })),
-      );
-      for (const task of placed.unplaced) refuse(task, placed.explanation, placed.cause);
-    }
   }
 
   async #write(placements: Decision[], reasons: Map<string, string>): Promise<void> {
@@ -222,26 +176,6 @@ export class Scheduler {
   }
 }
 
-function hasPreference(task: Task, view: Reader): boolean {
-  const service = task.preferredNodeId !== "" && view.get("service", task.serviceId);
-  return Boolean(service && !isPlacedByPins(task, service));
-}
-
-/**
- * Whether the task's preferred node is about to have room, because a replica is stopping there. That node has been
- * checked, and the others may lack a bind source. A task that goes to its data takes its predecessor's room at once.
- */
-function awaitsVacancy(task: Task, { node, tasks }: NodeInfo): boolean {
-  if (isInvalid(node) || task.origin || followsDataTo(task, node.id)) return false;
-  const stopping = [...tasks.values()].filter(
-    (other) => other.serviceId === task.serviceId && !isDesiredRunning(other),
-  );
-  // The orchestrator has given up waiting for the predecessor, so waiting for its room would keep the slot down.
-  const isOverdue = task.desiredState === TaskState.RUNNING && stopping.some(({ slot }) => slot === task.slot);
-  if (isOverdue) return (containerOf(task.spec)?.mounts ?? []).some(({ type }) => type === Mount_Type.BIND);
-  return stopping.length > 0;
-}
-
 /** The tasks of a task's slot. Each service's tasks are grouped once. */
 function slotReader(view: Reader): (task: Task) => Task[] {
   const services = new Map<string, Map<bigint, Task[]>>();
@@ -266,11 +200,4 @@ function handover(task: Task, nodeId: string, slot: readonly Task[], view: Reade
     volumeWarning: moveWarning(task, nodeId, view),
     ...(mustWait && { desiredState: TaskState.READY }),
   };
-}
-
-function split<T>(items: T[], test: (item: T) => boolean): [T[], T[]] {
-  const yes: T[] = [];
-  const no: T[] = [];
-  for (const item of items) (test(item) ? yes : no).push(item);
-  return [yes, no];
 }

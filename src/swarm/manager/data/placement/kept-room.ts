@@ -5,6 +5,7 @@
 import type { Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
+import { isAccessTask } from "../../../volumes/access.ts";
 import { hostPorts, type NodeSet } from "../../scheduler/nodes.ts";
 import { placeTasks } from "../../scheduler/place.ts";
 import { isDesiredRunning, isJob } from "../../tasks.ts";
@@ -32,7 +33,7 @@ export function roomPinOf(task: Task, view: Reader): VolumePin | undefined {
  * Books the room of each pinned slot that should run but has no task on its node, except for the tasks in `waiting`.
  * Returns the tasks in whose names it has booked, with their nodes.
  */
-export function keepRoom(nodes: NodeSet, waiting: ReadonlySet<string>, view: Reader, now: number) {
+function keepRoom(nodes: NodeSet, waiting: ReadonlySet<string>, view: Reader, now: number) {
   const services = new Set(allPins(view).flatMap(({ serviceName }) => view.byName("service", serviceName) ?? []));
   const tasks = [...services].flatMap(({ id }) => view.tasksOfService(id));
   return tasks.flatMap((task) => {
@@ -42,3 +43,24 @@ export function keepRoom(nodes: NodeSet, waiting: ReadonlySet<string>, view: Rea
     return info && !info.tasks.values().some(isOfSlot) ? placeTasks([task], nodes.all(), now, [info]).placements : [];
   });
 }
+
+/** Keeps that room from `tasks`, until the result is disposed. */
+export function keepRoomFrom(
+  tasks: readonly Task[],
+  nodes: NodeSet,
+  waiting: ReadonlySet<string>,
+  view: Reader,
+  now: number,
+) {
+  const kept = tasks.some(needsRoom) ? keepRoom(nodes, waiting, view, now) : [];
+  return {
+    kept,
+    [Symbol.dispose]() {
+      for (const { task, nodeId } of kept) nodes.get(nodeId)?.remove(task.id);
+    },
+  };
+}
+
+/** Whether the task may use the room that is kept on its data's node, and so is placed before the others. */
+export const hasPrecedence = (task: Task, view: Reader): boolean =>
+  needsRoom(task) && (isAccessTask(task) || roomPinOf(task, view) !== undefined);

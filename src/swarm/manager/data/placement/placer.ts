@@ -84,6 +84,11 @@ export class PinnedPlacer {
     this.#pins = pins;
   }
 
+  /** A placer for a preview that continues in another state of the store, with the pins that this one has added. */
+  withView(view: Reader): PinnedPlacer {
+    return new PinnedPlacer(view, this.#pins);
+  }
+
   /** Like `placeTasks`. `service` is the tasks' service. */
   placeAll(
     tasks: readonly Task[],

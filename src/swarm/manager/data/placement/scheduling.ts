@@ -9,7 +9,7 @@ import type { NodeInfo, NodeSet } from "../../scheduler/nodes.ts";
 import { failJob, lostRestore } from "../moves/access.ts";
 import { recordVolumesWithOptions } from "../pins/changes.ts";
 import { concernsAccessJobs, freesPinned, mayConcernData } from "./assignment.ts";
-import { keepRoom, needsRoom, roomPinOf } from "./kept-room.ts";
+import { keepRoomFrom } from "./kept-room.ts";
 import { NewStacks } from "./new-stacks.ts";
 import { type PinnedPlacement, PinnedPlacer } from "./placer.ts";
 import { SEARCH_LIFETIME_MS, VolumeSearches } from "./volume-searches.ts";
@@ -79,20 +79,11 @@ export class DataScheduling {
     });
   }
 
-  /** Whether the task may use the room that is kept on its data's node, and so is placed before the others. */
-  hasPrecedence(task: Task): boolean {
-    return needsRoom(task) && (isAccessTask(task) || roomPinOf(task, this.#store.view) !== undefined);
-  }
-
   /** Keeps the pinned slots' room from `tasks`, until the result is disposed. */
   keepRoomFrom(tasks: readonly Task[], nodes: NodeSet, now: number): Disposable {
-    const kept = tasks.some(needsRoom) ? keepRoom(nodes, this.#awaitingData, this.#store.view, now) : [];
-    for (const { task } of kept) this.#roomHolders.add(task.id);
-    return {
-      [Symbol.dispose]() {
-        for (const { task, nodeId } of kept) nodes.get(nodeId)?.remove(task.id);
-      },
-    };
+    const room = keepRoomFrom(tasks, nodes, this.#awaitingData, this.#store.view, now);
+    for (const { task } of room.kept) this.#roomHolders.add(task.id);
+    return room;
   }
 
   /** Like `placeTasks`, for each group of tasks. */
