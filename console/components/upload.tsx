@@ -1,4 +1,5 @@
 /** The fields for what a stack file refers to: other files, variables, and the directory of relative bind mounts. */
+import { unquoted } from "../form.ts";
 import { reasonIn } from "../format.ts";
 
 export interface StackAttachments {
@@ -10,13 +11,16 @@ export interface StackAttachments {
 
 export const noAttachments: StackAttachments = { files: [], variables: "", directory: "" };
 
+/** As in a `.env` file: a value may be in quotes, and a comment follows a space. */
+const variableLine = /^(?:export\s+)?([^=\s]+)\s*=\s*("(?:[^"\\]|\\.)*"|'[^']*'|.*?)(?:\s+#.*)?$/;
+
 /** The fields of a request to the stack routes. Throws if a variable or a path is malformed. */
 export function uploadBody({ files, variables, directory }: StackAttachments) {
   const lines = variables.split(/\r?\n/).filter((line) => !/^\s*(?:#|$)/.test(line));
   const pairs = lines.map((line) => {
-    const [, name, value] = /^\s*([^=\s]+)=(.*)$/.exec(line) ?? [];
+    const [, name, value = ""] = variableLine.exec(line.trim()) ?? [];
     if (name === undefined) throw new Error(`Variables: expected NAME=value, not "${line}"`);
-    return [name, value];
+    return [name, unquoted(value)];
   });
   const twice = files.find(({ path }, at) => files.findIndex((other) => other.path === path) < at);
   if (twice) throw new Error(`Two files have the path ${twice.path}`);

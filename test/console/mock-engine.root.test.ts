@@ -246,6 +246,18 @@ test("an edit changes only what was typed, and no refusal loses it", async () =>
   assert.deepEqual(await sent, { ...spec, TaskTemplate: { ContainerSpec: { ...container, ...changed } } });
 });
 
+test("a stack's variables are read as in a .env file", async () => {
+  await open("/stacks");
+  await button("Deploy a Compose file …").click();
+  await page.getByLabel("Stack name").fill("shop");
+  await page.getByText("Variables, configs, secrets").click();
+  await page.getByLabel("Variables").fill(`GREETING="hello # world" # note\nexport A='b'\nC=d#e \nF=`);
+  browser.expectFailures(/^POST \/api\/stacks\/\S+ 400$/);
+  await page.route("**/api/stacks/shop/*", (route) => route.fulfill({ status: 400, json: { message: "seen" } }));
+  const [request] = await Promise.all([page.waitForRequest("**/api/stacks/shop/*"), button("Preview changes").click()]);
+  assert.deepEqual(request.postDataJSON().variables, { GREETING: "hello # world", A: "b", C: "d#e", F: "" });
+});
+
 test("logs say where they are cut and lead to earlier lines, shown as they were written", async () => {
   const written = '{"id":12345678901234567890,"id":1.0}';
   const all = Array.from({ length: 50_010 }, (_, at) => ({
