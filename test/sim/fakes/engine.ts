@@ -69,6 +69,7 @@ export function createSimEngine({
     pruneExemptions: { set: (next: object) => Object.assign(machine.pruneExemptions, next) },
     pinnedDirectories,
     deletionReports,
+    retainedLogs: { services: () => [], async removeServices() {} },
     findVolumes: async (names: string[]) => {
       if (machine.volumeSearchMs > 0) await sleep(clock, machine.volumeSearchMs);
       return names.flatMap((name) => describeSimVolume(machine, name) ?? []);
