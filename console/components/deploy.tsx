@@ -1,17 +1,19 @@
 /** The dialog that deploys a Compose file. It shows the differences from the running stack before applying them. */
 import { useState } from "preact/hooks";
-import type { StackComparison, StackExport } from "../../src/console/types.ts";
+import type { ComparedService } from "../../src/base/stacks/types.ts";
+import type { StackExport, UploadPreview } from "../../src/console/types.ts";
 import type { PlanView } from "../../src/diagnostics/inspect/types.ts";
 import { apiRequest } from "../api.ts";
 import { navigate, stackAt } from "../router.ts";
-import { planSentence } from "../plan.ts";
+import { isHarmful, planSentence } from "../plan.ts";
+import { useStackChange } from "../stack-changes.ts";
 import { list, reasonIn } from "../format.ts";
 import { Dialog, Failure } from "./common.tsx";
 import { Differences } from "./differences.tsx";
 import { AttachmentFields, noAttachments, uploadBody } from "./upload.tsx";
 import { PinNotes } from "./plan.tsx";
 
-type Compared = StackComparison<PlanView>;
+type Compared = UploadPreview<PlanView>;
 
 /** `stack` is "" for a new stack. */
 export function Deploy({ stack }: { readonly stack: string }) {
@@ -54,14 +56,16 @@ function Sheet({
   const [found, setFound] = useState<Compared>();
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
-  const send = async (what: "compare" | "deploy") => {
+  const { apply, waiting } = useStackChange<Compared>(name, "deploy", setFound);
+  const isRisky = found && (found.unsetVariables.length > 0 || found.services.some(isRiskyChange));
+  const send = async () => {
     setBusy(true);
     setError("");
     try {
       const body = { file, ...uploadBody(attachments) };
-      const response = await apiRequest<Compared>(`/api/stacks/${encodeURIComponent(name)}/${what}`, body);
-      if (what === "compare") setFound(response);
+      if (!found) setFound(await apiRequest<Compared>(`/api/stacks/${encodeURIComponent(name)}/compare`, body));
       else {
+        await apply({ ...body, fingerprint: found.fingerprint });
         close();
         navigate(stackAt(name));
       }
@@ -76,7 +80,7 @@ function Sheet({
       <form
         onSubmit={(event) => {
           event.preventDefault();
-          void send(found ? "deploy" : "compare");
+          void send();
         }}
       >
         <h2>{stack === "" ? "Deploy a Compose file" : `${stack} as a Compose file`}</h2>
@@ -116,18 +120,19 @@ function Sheet({
             <AttachmentFields value={attachments} change={setAttachments} fail={setError} />
           </>
         )}
+        {waiting && <p role="status">{waiting}</p>}
         <Failure text={error} />
         <div class="buttons end">
           {found && (
-            <button type="button" class="plain before" onClick={() => setFound(undefined)}>
+            <button type="button" class="plain before" disabled={busy} onClick={() => setFound(undefined)}>
               Back to the file
             </button>
           )}
           <button type="button" onClick={close}>
             Cancel
           </button>
-          <button type="submit" class="main" disabled={busy || name === ""}>
-            {found ? "Apply" : "Preview changes"}
+          <button type="submit" class={isRisky ? "danger" : "main"} disabled={busy || name === ""}>
+            {isRisky ? "Apply anyway" : found ? "Apply" : "Preview changes"}
           </button>
         </div>
       </form>
@@ -135,7 +140,30 @@ function Sheet({
   );
 }
 
-function Difference({ found: { contents, networks, others, services, warnings } }: { readonly found: Compared }) {
+export const isRiskyChange = ({ plan }: ComparedService<PlanView>): boolean =>
+  plan !== undefined && (isHarmful(plan) || plan.waiting !== undefined);
+
+export function ServiceChange({ service }: { readonly service: ComparedService<PlanView> }) {
+  const { after, before, name, plan, warnings } = service;
+  return (
+    <section>
+      <h3>
+        {name} {before === undefined && <span class="soft">new</span>}
+      </h3>
+      <Differences before={before} after={after} />
+      {plan && <p class={isHarmful(plan) ? "bad" : ""}>{planSentence(plan)}</p>}
+      {plan && <PinNotes plan={plan} />}
+      {warnings.map((warning) => (
+        <p key={warning} class="warn">
+          {warning}
+        </p>
+      ))}
+    </section>
+  );
+}
+
+function Difference({ found }: { readonly found: Compared }) {
+  const { contents, networks, others, services, unsetVariables, warnings } = found;
   const affected = services.filter(({ changed, plan }) => changed || plan);
   const named = (isNew: boolean) =>
     contents.filter((one) => one.isNew === isNew).map(({ kind, name }) => `${kind} ${name}`);
@@ -145,17 +173,11 @@ function Difference({ found: { contents, networks, others, services, warnings } 
       {affected.length + created.length + replaced.length === 0 && (
         <p class="verdict">The running stack matches the file.</p>
       )}
+      {unsetVariables.length > 0 && <p class="bad">Not set, and therefore empty: {list(unsetVariables)}.</p>}
       {created.length > 0 && <p>New: {list(created)}.</p>}
       {replaced.length > 0 && <p>New content: {list(replaced)}.</p>}
-      {affected.map(({ after, before, name, plan }) => (
-        <section key={name}>
-          <h3>
-            {name} {before === undefined && <span class="soft">new</span>}
-          </h3>
-          <Differences before={before} after={after} />
-          {plan && <p class={plan.down ? "bad" : ""}>{planSentence(plan)}</p>}
-          {plan && <PinNotes plan={plan} />}
-        </section>
+      {affected.map((service) => (
+        <ServiceChange key={service.name} service={service} />
       ))}
       {others.length > 0 && <p class="soft">Not in the file and left unchanged: {list(others)}.</p>}
       {warnings.length > 0 && <pre class="warnings">{warnings.join("\n")}</pre>}

@@ -5,6 +5,7 @@ import { useTopic } from "../subscriptions.ts";
 import { EmptyState } from "../components/containers.tsx";
 import { Deploy } from "../components/deploy.tsx";
 import { Port, Reason, ReplicaBar, serviceTrouble } from "../components/common.tsx";
+import { Releases } from "../components/releases.tsx";
 import { RemoveStack } from "../components/remove-stack.tsx";
 import { networkAt, serviceAt, stackAt } from "../router.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
@@ -85,6 +86,7 @@ export function StackPage({ name }: { readonly name: string }) {
           <Line key={service.id} service={service} host={reach} />
         ))}
       </ul>
+      {services.length > 0 && <Releases key={name} stack={name} />}
       {networks.length > 0 && (
         <>
           <h2>Networks</h2>

@@ -96,6 +96,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
       advertise,
       defaultEncryption: options.defaultEncryption,
       pinImage: (deployment) => imagePins.pin(deployment),
+      hasImage: (control, container) => imagePins.isAvailable(control, container),
       localNetwork: (ref) => engine.networks.find(ref),
       tracer: diagnostics.tracer,
       sendAlert: diagnostics.sendAlert,

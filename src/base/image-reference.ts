@@ -133,3 +133,7 @@ export function imageRepository(image: string): string {
     return image;
   }
 }
+
+/** The tag under which `skein deploy` runs an image that it has built. */
+export const releaseTag = /:skein-[0-9a-f]{12}(?=@|$)/;
+export const isBuildTag = (reference: string): boolean => releaseTag.test(reference);

@@ -28,6 +28,8 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein deploy --dry-run -f compose.yaml -f production.yaml",
     "skein deploy --host ssh://admin@manager-1 --yes",
   ],
+  "skein releases": ["skein releases shop"],
+  "skein rollback": ["skein rollback shop", "skein rollback shop 12 web worker", "skein rollback shop 12 --exclude db"],
   "skein hosts": ["skein hosts add admin@one admin@two admin@three", "skein hosts upgrade"],
   "skein hosts add": [
     "skein hosts add admin@one admin@two admin@three",

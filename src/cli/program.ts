@@ -22,6 +22,7 @@ import { manCommand } from "./man.ts";
 import { nodeCommand, rebalanceCommand } from "./moves.ts";
 import { oldCopyCommand } from "./old-copies.ts";
 import { policyCommand } from "./policy.ts";
+import { releasesCommand, rollbackCommand } from "./releases/command.ts";
 import { serviceCommand } from "./service.ts";
 import { showCommand, statusCommand } from "./show/command.ts";
 import { startCommand } from "./start.ts";
@@ -62,6 +63,8 @@ export function createProgram(): Command {
     .hook("preAction", applyGlobalOptions)
     .commandsGroup("Daily work:")
     .addCommand(deployCommand())
+    .addCommand(releasesCommand())
+    .addCommand(rollbackCommand())
     .addCommand(composeCommand())
     .addCommand(statusCommand())
     .addCommand(doctorCommand())

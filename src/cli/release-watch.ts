@@ -25,6 +25,7 @@ export interface ReleaseWatch {
   /** The longest time without progress; 0 for no limit. */
   readonly timeoutMs: number | undefined;
   readonly clock: Clock;
+  readonly signal?: AbortSignal | undefined;
 }
 
 const mayRecover = ({ cause }: NamedVerdict): boolean => cause === "crashing" || cause === "rerunning";
@@ -47,7 +48,7 @@ class Progress {
   }
 }
 
-export async function watchRelease({ read, show, timeoutMs, clock }: ReleaseWatch): Promise<ReleaseOutcome> {
+export async function watchRelease({ read, show, timeoutMs, clock, signal }: ReleaseWatch): Promise<ReleaseOutcome> {
   const progress = new Progress();
   let progressAt = clock.steady();
   let comingUpAt = progressAt;
@@ -75,7 +76,7 @@ export async function watchRelease({ read, show, timeoutMs, clock }: ReleaseWatc
       return { result: failed.length > 0 ? "failed" : "timeout", services };
     }
 
-    await sleep(clock, POLL_MS);
+    await sleep(clock, POLL_MS, signal);
     previous = services;
     try {
       services = await read();

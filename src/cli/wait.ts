@@ -124,6 +124,7 @@ export async function waitForRelease(
   name: string,
   flags: WaitFlags,
   only?: readonly string[],
+  signal?: AbortSignal,
 ): Promise<WaitReport> {
   if (name === "") throw invalid("the name of the stack or service is empty");
   const shown = new Map<string, string>();
@@ -138,6 +139,7 @@ export async function waitForRelease(
     },
     timeoutMs: flags.timeout,
     clock: systemClock,
+    signal,
   });
   const outcome = {
     name,

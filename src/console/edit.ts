@@ -4,7 +4,9 @@
  * Pure.
  */
 import { conflict, invalid } from "../base/errors.ts";
-import { isObject } from "../base/collections/object.ts";
+import { isObject, valueAt, withValue } from "../base/collections/object.ts";
+
+export { valueAt, withValue };
 
 export interface SpecEdit {
   readonly path: readonly string[];
@@ -15,20 +17,6 @@ export interface SpecEdit {
 }
 
 const same = (a: unknown, b: unknown) => JSON.stringify(a ?? null) === JSON.stringify(b ?? null);
-
-export function valueAt(document: unknown, path: readonly string[]): unknown {
-  let value = document;
-  for (const key of path) value = isObject(value) && Object.hasOwn(value, key) ? value[key] : undefined;
-  return value;
-}
-
-export function withValue(document: unknown, [key, ...rest]: readonly string[], to: unknown): unknown {
-  if (key === undefined) return to;
-  const known = isObject(document) ? document : {};
-  const entries = Object.entries(known).filter(([name]) => name !== key);
-  const value = withValue(Object.hasOwn(known, key) ? known[key] : undefined, rest, to);
-  return Object.fromEntries(value === undefined ? entries : [...entries, [key, value]]);
-}
 
 /** Returns the document with the edits applied. Throws a conflict if an edited field was changed concurrently. */
 export function withEdits(document: unknown, edits: readonly SpecEdit[]): unknown {

@@ -12,6 +12,7 @@ const pastTense = new Map(
     remove: "removed",
     destroy: "removed",
     deploy: "deployed",
+    "deploy-failed": "deploy failed",
     rebalance: "rebalanced",
     move: "move started",
     "cancel-move": "move cancelled",

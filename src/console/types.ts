@@ -1,4 +1,5 @@
 /** The responses of the console's own routes, shared with the page. */
+import type { LockState, StackComparison } from "../base/stacks/types.ts";
 
 export interface NodeResult<T> {
   readonly id: string;
@@ -79,31 +80,15 @@ export interface ListedSecret {
 /** The names of the objects that removing a stack removes. */
 export type StackContents = Readonly<Record<"services" | "secrets" | "configs" | "networks", readonly string[]>>;
 
-/**
- * What deploying a stack file would change. `Plan` is the engine's dry run of an update, which the console only passes
- * on.
- */
-export interface StackComparison<Plan = unknown> {
-  readonly services: readonly {
-    readonly name: string;
-    /** Absent for a new service. Both specs have the defaults filled in. */
-    readonly before?: unknown;
-    readonly after: unknown;
-    readonly changed: boolean;
-    /**
-     * The dry run. It may be present even if the spec is unchanged, because a job runs again and a rebuilt image rolls
-     * out.
-     */
-    readonly plan?: Plan;
-  }[];
-  /** The networks that would be created. */
-  readonly networks: readonly string[];
-  /** The secrets and configs that would be created or get new content. */
-  readonly contents: readonly { readonly kind: "secret" | "config"; readonly name: string; readonly isNew: boolean }[];
-  /** Services of the stack that are not in the file. */
-  readonly others: readonly string[];
-  /** What the CLI printed about the file, such as the keys that it ignores. */
-  readonly warnings: readonly string[];
+/** The preview of an uploaded stack file. */
+export interface UploadPreview<Plan = unknown> extends StackComparison<Plan> {
+  /** The variables that the file uses without a default, and that the upload does not set. */
+  readonly unsetVariables: readonly string[];
+}
+
+/** Nothing was changed if there is a `holder`, who is deploying the stack, or a new `preview`. */
+export interface ApplyOutcome<Preview> extends LockState {
+  readonly preview?: Preview;
 }
 
 export interface StackExport {

@@ -336,6 +336,8 @@ export interface ControlApi {
   isLeader(): boolean;
   /** Warnings for `docker info`. */
   warnings(): string[];
+  /** This API on a private copy of the store, for a dry run of several writes. No control loop acts on the copy. */
+  draft(): ControlApi;
   /** Looks up an object by its exact name. */
   named<K extends keyof NamedObjects>(kind: K, name: string): NamedObjects[K] | undefined;
 

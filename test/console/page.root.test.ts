@@ -446,7 +446,29 @@ test("a Compose file is previewed before it is deployed; removing a published se
   await file.fill(service("skein/hello", 2));
   await dialog.getByRole("button", { name: "Preview changes" }).click();
   await dialog.getByText("1 task starts. One is unchanged.").waitFor();
-  await dialog.getByRole("button", { name: "Cancel" }).click();
+
+  // A change after the preview is shown before it is undone.
+  await lab.ok("manager", "service", "update", "--detach", "--env-add", "FIX=1", "shop_door");
+  const variables = () =>
+    lab.ok("manager", "service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "shop_door");
+  await dialog.getByRole("button", { name: "Apply" }).click();
+  await dialog.getByText(/The stack has changed since the preview/).waitFor();
+  assert.match(await variables(), /FIX=1/);
+  await dialog.getByRole("button", { name: "Back to the file" }).click();
+  await file.fill(`${service("skein/hello", 1)}  rival:\n    image: skein/hello\n    ports: ["5080:80"]\n`);
+  browser.expectFailures(/POST \/api\/stacks\/shop\/compare 400/);
+  await dialog.getByRole("button", { name: "Preview changes" }).click();
+  await dialog.getByText(/port '5080' is already in use by service 'shop_door'/).waitFor();
+  await file.fill(`${service("skein/hello", 1)}    environment: ["WORD=$UNSET", "PRICE=$$5"]\n`);
+  await dialog.getByRole("button", { name: "Preview changes" }).click();
+  await dialog.getByText("Not set, and therefore empty: UNSET.").waitFor();
+  await dialog.getByRole("button", { name: "Apply anyway" }).click();
+
+  await page.getByRole("button", { name: "Roll back to 1 …" }).click();
+  await dialog.getByRole("heading", { name: "shop_door" }).waitFor();
+  await dialog.getByRole("button", { name: "Roll back", exact: true }).click();
+  await page.getByText(/rollback to 1$/).waitFor();
+  assert.doesNotMatch(await variables(), /WORD|FIX/);
 
   await page.getByRole("link", { name: /door/ }).first().click();
   await page.getByRole("button", { name: "Remove …" }).click();

@@ -323,7 +323,13 @@ describe("skein deploy", { concurrency: true }, () => {
     const body = { file: JSON.stringify({ version: "3.8", services: { db }, volumes: { data: {} } }) };
     for (const action of ["compare", "deploy"]) {
       const { route, params } = findRoute(routes, "POST", `/api/stacks/single/${action}`);
-      const request = { params, body, query: new URLSearchParams(), signal: new AbortController().signal };
+      const request = {
+        params,
+        body,
+        user: { name: "admin" },
+        query: new URLSearchParams(),
+        signal: new AbortController().signal,
+      };
       await assert.rejects(async () => route.handle(request as never), /only one replica on volume single_data/);
     }
     assert.equal(await project.shell("docker stack services --format '{{.Replicas}}' single"), "1/1\n");

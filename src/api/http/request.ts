@@ -66,8 +66,8 @@ export class ApiRequest<P extends string = string> {
   }
 
   /** Decodes the body as one JSON document. An empty body yields the zero value, unless a body is `required`. */
-  async json<T>(shape: Decoder<T>, { required = false } = {}): Promise<T> {
-    const raw = await readAll(this.body, MAX_JSON_BODY);
+  async json<T>(shape: Decoder<T>, { required = false, maxBytes = MAX_JSON_BODY } = {}): Promise<T> {
+    const raw = await readAll(this.body, maxBytes);
     if (raw.length === 0 && required) throw invalid("got EOF while reading request body");
     if (raw.length === 0) return shape(undefined, "");
     const type = this.headers["content-type"];

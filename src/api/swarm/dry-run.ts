@@ -12,7 +12,7 @@ import { readSpec } from "./services.ts";
 /** Maximum number of steps listed. Beyond that, a large change is only reported as counts. */
 const MAX_STEPS = 500;
 
-function previewReply(api: SwarmApi, preview: Preview): Reply {
+export function planViewOf(api: SwarmApi, preview: Preview): PlanView {
   const control = controlOf(api);
   const nameOf = (id: string) => {
     const node = id === "" ? undefined : control.node(id);
@@ -25,7 +25,7 @@ function previewReply(api: SwarmApi, preview: Preview): Reply {
     if (staysDown) down[what] = (down[what] ?? 0) + 1;
   }
   const leaveVolumes = preview.steps.filter(({ warning }) => warning).length;
-  const plan: PlanView = {
+  return {
     ...preview,
     counts,
     ...(Object.keys(down).length > 0 && { down }),
@@ -42,8 +42,9 @@ function previewReply(api: SwarmApi, preview: Preview): Reply {
         to: nameOf(to),
       })),
   };
-  return json(plan);
 }
+
+const previewReply = (api: SwarmApi, preview: Preview): Reply => json(planViewOf(api, preview) satisfies PlanView);
 
 export function planRoutes(api: SwarmApi): ApiRoute[] {
   return [

@@ -2,6 +2,8 @@
  * Supports services whose image is in no registry. The routes under /skein/v1/images let a manager query and fetch this
  * node's images, and `ImagePins` pins the image in the spec of a service that is being deployed.
  */
+import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import type { ControlApi } from "../../swarm/types.ts";
 import { digestPattern, normalise } from "../../base/image-reference.ts";
 import { parsePlatform } from "../../base/platform.ts";
 import type { Deployment } from "../../engine/swarm/images/deploy.ts";
@@ -40,13 +42,18 @@ export class ImagePins {
   }
 
   /** Sets the pin in the deployment's spec, and returns warnings for the client. */
-  async pin(deployment: Omit<Deployment, "wasLookedUp">): Promise<string[]> {
+  async pin(deployment: Omit<Deployment, "wasLookedUp"> & Partial<Deployment>): Promise<string[]> {
     const image = containerOf(deployment.spec.task)?.image ?? "";
     if (image.includes("@")) return [];
     this.#expire();
-    const wasLookedUp = this.#failedLookups.delete(referenceOf(image) ?? "");
+    const wasLookedUp = deployment.wasLookedUp ?? this.#failedLookups.delete(referenceOf(image) ?? "");
     const { pinImage } = await import("../../engine/swarm/images/deploy.ts");
     return await pinImage(this.#host, { ...deployment, wasLookedUp });
+  }
+
+  async isAvailable(control: ControlApi, container: ContainerSpec): Promise<boolean> {
+    const { isImageAvailable } = await import("../../engine/swarm/images/presence.ts");
+    return await isImageAvailable(this.#host, control, container);
   }
 }
 

@@ -20,6 +20,9 @@ import { servicePinRoutes } from "./service-pin.ts";
 import { serviceRoutes } from "./services.ts";
 import { slotRoutes } from "./slots.ts";
 import { stackPreviewRoutes } from "./stack-preview.ts";
+import { stackPlanRoutes } from "./stack-plan.ts";
+import { stackReleaseRoutes } from "./stack-releases.ts";
+import { stackRollbackRoutes } from "./stack-rollback.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
 import { verdictRoutes } from "./verdicts.ts";
@@ -49,6 +52,9 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...taskRoutes(api),
     ...planRoutes(api),
     ...stackPreviewRoutes(api),
+    ...stackPlanRoutes(api),
+    ...stackReleaseRoutes(api),
+    ...stackRollbackRoutes(api),
     ...releaseRoutes(api),
     ...servicePinRoutes(api),
     ...serviceStopRoutes(api),

@@ -1,5 +1,6 @@
 /** Gives routes access to the swarm, and finds objects by name, ID or ID prefix as Docker does. */
 import type { Config, Network, Node, Secret, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { type ErrorCode, invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import type { DefaultEncryption } from "../../base/net/default-encryption.ts";
@@ -27,7 +28,9 @@ export interface SwarmApi {
   /** The default encryption of a swarm that `swarm init` creates. Without it, the data path address decides. */
   readonly defaultEncryption?: DefaultEncryption | undefined;
   /** If no registry has the spec's image tag, pins an image of the swarm's nodes in the spec. Returns warnings. */
-  readonly pinImage: (deployment: Omit<Deployment, "wasLookedUp">) => Promise<string[]>;
+  readonly pinImage: (deployment: Omit<Deployment, "wasLookedUp"> & Partial<Deployment>) => Promise<string[]>;
+  /** Whether any node or its registry still has the image. */
+  readonly hasImage?: (control: ControlApi, container: ContainerSpec) => Promise<boolean>;
   /** Finds a local network by name or ID, to explain why a service cannot use it. */
   readonly localNetwork: (ref: string) => { name: string; driver: string; scope: string } | undefined;
   readonly tracer: () => Promise<Pick<Tracer, "check">>;

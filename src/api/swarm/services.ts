@@ -111,6 +111,16 @@ export async function readSpec(api: SwarmApi, control: ControlApi, request: ApiR
   // `strict` is for a spec that a person has written, in which a field that Docker would ignore is a mistake.
   const isStrict = request.query.bool("strict");
   const body = specForApiVersion(await request.json(isStrict ? strict(serviceSpec) : serviceSpec), request);
+  return await resolveSpec(api, control, request, body, updated);
+}
+
+export async function resolveSpec(
+  api: SwarmApi,
+  control: ControlApi,
+  request: ApiRequest,
+  body: ServiceSpecJson,
+  updated?: string,
+) {
   if (updated !== undefined) body.Name ||= findService(control, updated).spec?.annotations?.name ?? "";
   if (body.Name === "") {
     const taken = new Set(control.services().map((service) => service.spec?.annotations?.name));

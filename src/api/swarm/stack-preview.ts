@@ -1,6 +1,8 @@
 /** Read-only routes under /skein/v1 that a client uses, with the dry runs, to compare a stack file with its stack. */
 import { create } from "@bufbuild/protobuf";
 import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import type { ControlApi } from "../../swarm/types.ts";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { hasContent } from "../../swarm/manager/control/dependencies.ts";
 import { checkSpecAlone } from "../../swarm/manager/control/validate.ts";
@@ -8,9 +10,30 @@ import { dataWarnings } from "../../swarm/volumes/pin-warnings.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { configSpec, configSpecToProto, secretSpec, secretSpecToProto } from "./convert/secret.ts";
-import { serviceSpec, serviceSpecToProto, serviceToJson } from "./convert/service.ts";
+import { type ServiceSpecJson, serviceSpec, serviceSpecToProto, serviceToJson } from "./convert/service.ts";
 import { controlOf, findConfig, findSecret, type SwarmApi, swarmRoute } from "./lookup.ts";
 import { specForApiVersion } from "./versions.ts";
+
+/** The spec as `service inspect` would show it. */
+export const inspectedSpec = (spec: ServiceSpec) => serviceToJson(withDefaults(create(ServiceSchema, { spec }))).Spec;
+
+export function normalizedSpec(control: ControlApi, body: ServiceSpecJson) {
+  for (const attachment of body.TaskTemplate.Networks) {
+    attachment.Target = control.named("network", attachment.Target)?.id ?? attachment.Target;
+  }
+  return inspectedSpec(serviceSpecToProto(body));
+}
+
+/** What creating or updating the service with this spec would mean for its data. */
+export function dataOutlook(control: ControlApi, spec: ServiceSpec) {
+  const service = control.named("service", spec.annotations?.name ?? "");
+  const changed = { ...(service ?? create(ServiceSchema)), spec };
+  const scalingWait = control.scalingWait(changed);
+  return {
+    ...(scalingWait && { scalingWait }),
+    warnings: dataWarnings({ ...(service && { service }), pins: control.pins() }, changed, control),
+  };
+}
 
 export function stackPreviewRoutes(api: SwarmApi): ApiRoute[] {
   return [
@@ -19,25 +42,15 @@ export function stackPreviewRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("POST", "/skein/v1/services/normalize", async (request) => {
       const body = specForApiVersion(await request.json(serviceSpec), request);
       const control = controlOf(api);
-      for (const attachment of body.TaskTemplate.Networks) {
-        attachment.Target = control.named("network", attachment.Target)?.id ?? attachment.Target;
-      }
-      const spec = serviceSpecToProto(body);
-      if (request.query.bool("check")) checkSpecAlone(spec, control.named("service", body.Name));
-      return json(serviceToJson(withDefaults(create(ServiceSchema, { spec }))).Spec);
+      const normalized = normalizedSpec(control, body);
+      if (request.query.bool("check")) checkSpecAlone(serviceSpecToProto(body), control.named("service", body.Name));
+      return json(normalized);
     }),
     // The warnings about pins and data that creating or updating the service with this spec would give.
     // `scalingWait` says why its replicas after the first would wait.
     swarmRoute("POST", "/skein/v1/services/warnings", async (request) => {
       const body = specForApiVersion(await request.json(serviceSpec), request);
-      const control = controlOf(api);
-      const service = control.named("service", body.Name);
-      const changed = { ...(service ?? create(ServiceSchema)), spec: serviceSpecToProto(body) };
-      const scalingWait = control.scalingWait(changed);
-      return json({
-        ...(scalingWait && { scalingWait }),
-        warnings: dataWarnings({ ...(service && { service }), pins: control.pins() }, changed, control),
-      });
+      return json(dataOutlook(controlOf(api), serviceSpecToProto(body)));
     }),
     // Whether a secret's spec has other content than the stored one.
     swarmRoute("POST", "/skein/v1/secrets/:id/plan", async (request) => {

@@ -12,3 +12,17 @@ export function parseJsonIfValid(text: string): unknown {
     return undefined;
   }
 }
+
+export function valueAt(document: unknown, path: readonly string[]): unknown {
+  let value = document;
+  for (const key of path) value = isObject(value) && Object.hasOwn(value, key) ? value[key] : undefined;
+  return value;
+}
+
+export function withValue(document: unknown, [key, ...rest]: readonly string[], to: unknown): unknown {
+  if (key === undefined) return to;
+  const known = isObject(document) ? document : {};
+  const entries = Object.entries(known).filter(([name]) => name !== key);
+  const value = withValue(Object.hasOwn(known, key) ? known[key] : undefined, rest, to);
+  return Object.fromEntries(value === undefined ? entries : [...entries, [key, value]]);
+}

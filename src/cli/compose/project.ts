@@ -2,7 +2,7 @@
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import { valueAt } from "../../console/edit.ts";
-import { loadStack, type RunningStack } from "../../console/stacks/compare.ts";
+import { loadStack, type RunningStack } from "../../base/stacks/running.ts";
 import type { DockerClients } from "../deploy/clients.ts";
 import { type ComposeFlags, type LoadedProject, loadProject } from "../deploy/compose.ts";
 import { DeployFindings } from "../deploy/translate/findings.ts";

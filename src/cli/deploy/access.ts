@@ -1,7 +1,8 @@
 /** Lists what a plan's services may reach beyond their containers, and what keeps them on a node. This file is pure. */
 import { isObject } from "../../base/collections/object.ts";
 import { valueAt } from "../../console/edit.ts";
-import { listAt, type RunningStack } from "../../console/stacks/compare.ts";
+import type { RunningStack } from "../../base/stacks/running.ts";
+import { listAt } from "../../base/stacks/specs.ts";
 import { deployedSpec, type SwarmSurvey, surveyedNodeName } from "./translate/inputs.ts";
 
 export function hostAccess(spec: unknown, networks: RunningStack["networks"]): string[] {

@@ -7,8 +7,9 @@ import { isDeepStrictEqual } from "node:util";
 import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { notFound } from "../../base/errors.ts";
 import { list, str, struct } from "../../base/go-json.ts";
-import { normalise, splitReference } from "../../base/image-reference.ts";
+import { isBuildTag, normalise, releaseTag, splitReference } from "../../base/image-reference.ts";
 import { parsePlatform } from "../../base/platform.ts";
+import { listReleases } from "../../base/stacks/running.ts";
 import { withValue } from "../../console/edit.ts";
 import { writeStderr } from "../output.ts";
 import type { DockerClients } from "./clients.ts";
@@ -25,9 +26,7 @@ const TEMPORARY_REPOSITORY = "skein-deploy-build";
 const ABANDONED_MS = 24 * 3_600_000;
 /** With this build argument, the builder takes the base images that it last resolved for the project. */
 const KEEP_BASES = "SKEIN_KEEP_BASES";
-const releaseTag = /:skein-[0-9a-f]{12}(?=@|$)/;
 
-export const isBuildTag = (reference: string): boolean => releaseTag.test(reference);
 export const shortImageId = (id: string): string => id.replace("sha256:", "").slice(0, 12);
 
 export interface ChosenImage {
@@ -206,7 +205,7 @@ export class ProjectBuilds implements AsyncDisposable {
       if (name !== source) await tagManagerImage(this.#target, source, name);
   }
 
-  /** Removes the tags of the project's earlier builds, unless a service, a rollback or a task refers to them. */
+  /** Removes the tags of the project's earlier builds, unless a service, a release or a task refers to them. */
   async removeUnusedTags(project: string): Promise<void> {
     if (this.#builds.length === 0) return;
     const filters = filterQuery({ label: [`com.docker.compose.project=${project}`] });
@@ -218,7 +217,9 @@ export class ProjectBuilds implements AsyncDisposable {
       ...services.flatMap(({ Spec, PreviousSpec }) => [Spec, PreviousSpec]),
       ...tasks.map(({ Spec }) => Spec),
     ];
-    const used = new Set(specs.map(({ TaskTemplate }) => releaseTag.exec(TaskTemplate.ContainerSpec.Image)?.[0]));
+    const released = (await listReleases(this.#target, project)).releases.flatMap((release) => release.images);
+    const references = [...specs.map(({ TaskTemplate }) => TaskTemplate.ContainerSpec.Image), ...released];
+    const used = new Set(references.map((reference) => releaseTag.exec(reference)?.[0]));
     for (const name of images.flatMap(({ RepoTags }) => RepoTags)) {
       const [repository, startedAt = ""] = name.split(":");
       const isAbandoned =

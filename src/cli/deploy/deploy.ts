@@ -1,17 +1,17 @@
 /** The steps of `skein deploy`. Nothing in the swarm changes before the plan is accepted. */
-import { isDeepStrictEqual } from "node:util";
-import { call, type EngineAddress, formatAddress } from "../../base/engine-client.ts";
-import { conflict, invalid, messageOf, SkeinError } from "../../base/errors.ts";
+import { type EngineAddress, formatAddress } from "../../base/engine-client.ts";
+import { invalid, messageOf } from "../../base/errors.ts";
 import { int, list, str, struct } from "../../base/go-json.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
-import { printableLine } from "../../base/quoting.ts";
-import { compareDeploy, loadStack, type RunningStack } from "../../console/stacks/compare.ts";
-import { checkStackData } from "../../console/stacks/data-warnings.ts";
-import { forwardTo } from "../../console/stacks/endpoint.ts";
+import { isPlanCurrent, planStack, recordStack } from "../../base/stacks/plan.ts";
+import { loadStack, type RunningStack } from "../../base/stacks/running.ts";
+import type { CliHandler } from "../../base/stacks/endpoint.ts";
+import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import type { NamedVerdict } from "../../diagnostics/rows/types.ts";
-import { confirmChange } from "../confirm.ts";
 import { writeStderr, writeStdout } from "../output.ts";
-import { readVerdicts, type WaitFlags, waitForRelease } from "../wait.ts";
+import { readVerdicts, type WaitFlags } from "../wait.ts";
+import { CommandLock, planAgain } from "../releases/command-lock.ts";
+import { applyDeploy } from "./apply.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
 import { printDomains } from "./domains.ts";
@@ -20,17 +20,11 @@ import { findJobWriters } from "./job-writers.ts";
 import { describeServiceImage, findManagerImage } from "./manager-images.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { checkOverridePorts } from "./override-ports.ts";
-import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
-import {
-  chosenNodeDirectory,
-  type PathFlags,
-  type PathPlan,
-  planProjectPaths,
-  withProjectPaths,
-} from "./project-paths.ts";
+import { addressLine, asText, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
+import { chosenNodeDirectory, type PathFlags, type PathPlan, planProjectPaths } from "./project-paths.ts";
 import { checkPullFlag, type ImageFlags } from "./pull-policy.ts";
-import { reportStillStopped, resumeAfterJobs, resumeServices, stopServices } from "./resume.ts";
-import { runStackCli, storeCredentials, withoutUpdates } from "./stack-cli.ts";
+import { resumeAfterJobs } from "./resume.ts";
+import { runStackCli } from "./stack-cli.ts";
 import { servicesToStart } from "./stopped.ts";
 import { filterQuery, readDecoded, surveySwarm, unknownSwarm } from "./survey.ts";
 import { checkComposeRemains, findConflicts } from "./translate/conflicts.ts";
@@ -38,6 +32,7 @@ import type { StackDraft } from "./translate/draft.ts";
 import { DeployFindings } from "./translate/findings.ts";
 import {
   deployedService,
+  deployedSpec,
   type ServiceImage,
   type SwarmSurvey,
   surveyedNodeName,
@@ -71,11 +66,14 @@ start and restart. "Daily commands" in the manual's deploy.md lists the other eq
 
 type PlanningSession = DeploySession & { readonly paths: PathPlan };
 
-const asText = (lines: Iterable<string>): string => [...lines].map((line) => `${printableLine(line)}\n`).join("");
-
 export async function deployProject(target: EngineAddress, flags: DeployFlags): Promise<void> {
   // An empty name most likely comes from an unset shell variable, and Compose's default name could be another stack.
   if (flags.projectName === "") throw invalid("the project's name is empty");
+  while ((await attemptDeploy(target, flags)) === "outdated") planAgain(flags, "deploy");
+}
+
+/** Returns "outdated" if the stack has changed since the plan was made. */
+async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
   const findings = new DeployFindings(flags.ignore);
   using clients = new DockerClients(target);
   await clients.require("the docker command");
@@ -87,8 +85,11 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
 
   const { name } = session.loaded.project;
   checkPullFlag(flags, loaded.project);
-  const swarm = await surveySwarm(target, loaded.project, findings, loaded.directory);
+  await using lock = new CommandLock(target, name, "deploy", clients);
+  if (!flags.dryRun) await lock.awaitTurn();
+  // The stack is read first, so that any change that the survey might see makes the plan outdated.
   const running = await loadStack(target, name);
+  const swarm = await surveySwarm(target, loaded.project, findings, loaded.directory);
   const { prunable, disabled } = await servicesNotEnabled(session, swarm);
   const removed = flags.prune ? prunable : [];
   // A first translation without the images finds most problems before the slow steps.
@@ -112,56 +113,28 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   if (!hasChanges) writeStdout("Nothing needs to change.\n");
   if (flags.dryRun) return;
   if (hasChanges) {
-    if (!flags.yes) await confirmChange(`Deploy ${name}?`);
-    const specs = ({ services }: RunningStack) => services.map(({ Spec }) => Spec);
-    if (!isDeepStrictEqual(specs(running), specs(await loadStack(target, name))))
-      throw conflict(`the stack ${name} has changed since the plan was made, so nothing was deployed; deploy again`);
+    if (!flags.yes) await lock.confirm(`Deploy ${name}?`);
+    if (!(await isPlanCurrent(target, plan))) return "outdated";
   }
   await images.setTags();
-  await applyWithWritersStopped({ ...session, paths }, stack, plan);
+  await applyDeploy({ target, flags, lock, stack, plan, paths });
   await recordVariables(target, loaded, stack);
 
   const services = plan.comparison.services.map((service) => service.name);
-  const [{ result }] = await Promise.all([
-    waitForRelease(target, name, flags, services),
-    ...(plan.jobWriters ?? []).map((writer) => resumeAfterJobs(target, stack.project, writer, flags.timeout)),
-  ]);
-  if (result !== "ready") {
-    process.exitCode = 1;
-    return;
-  }
+  const resumeWriters = () =>
+    Promise.all(
+      (plan.jobWriters ?? []).map((writer) =>
+        resumeAfterJobs(target, stack.project, writer, flags.timeout, lock.signal),
+      ),
+    );
+  if (!(await lock.awaitRelease(flags, services, resumeWriters))) return;
   await images.builds.removeUnusedTags(name);
-  for (const service of services) await printAddresses(target, service, swarm);
+  const publishing = plan.comparison.services.filter(
+    ({ after }) => deployedSpec(after, "").EndpointSpec.Ports.length > 0,
+  );
+  for (const service of publishing) await printAddresses(target, service.name, swarm);
   await printDomains(target, stack, services);
   if (running.services.length === 0 && swarm.containers.length > 0) writeStdout(FIRST_DEPLOY_HINT);
-}
-
-/** Copies the paths and applies the plan. Afterwards, only the services that must wait for a job are still stopped. */
-async function applyWithWritersStopped(session: PlanningSession, stack: StackDraft, plan: DeployPlan): Promise<void> {
-  const { target, clients, flags, paths } = session;
-  const { resumed = [], jobWriters = [] } = plan;
-  const writers = [...paths.writers, ...jobWriters.map(({ name }) => name)];
-  let held: typeof jobWriters = [];
-  const resume = (names: readonly string[]) =>
-    resumeServices(
-      target,
-      stack.project,
-      names.filter((name) => !held.some((writer) => writer.name === name)),
-    );
-  try {
-    await stopServices(target, stack.project, writers);
-    await withProjectPaths(target, stack, paths, async () => {
-      // From here on, a job may run even if the deploy fails.
-      held = jobWriters;
-      if (planHasChanges(plan)) await applyPlan(session, stack, plan);
-      else if (flags.withRegistryAuth) await storeCredentials(target, clients, stack, plan);
-    });
-  } catch (error) {
-    await resume(writers.filter((writer) => !resumed.includes(writer)));
-    held.forEach(reportStillStopped);
-    throw error;
-  }
-  await resume([...resumed, ...writers]);
 }
 
 function translate(
@@ -242,7 +215,7 @@ async function planWithNewDefaults(
 }
 
 async function makePlan(
-  { target, clients, paths }: PlanningSession,
+  { target, clients, flags, paths }: PlanningSession,
   stack: StackDraft,
   running: RunningStack,
   removed: readonly string[],
@@ -250,20 +223,19 @@ async function makePlan(
 ): Promise<DeployPlan> {
   const { swarm } = stack;
   const started = servicesToStart(stack, verdicts);
-  const comparison = await compareDeploy(target, running, (engine) =>
-    runStackCli(clients, stack, [...started, ...paths.restarts], engine),
-  );
+  const forced = [...started, ...paths.restarts];
+  const runCli = (engine: CliHandler) => runStackCli(clients, stack, forced, engine, flags);
+  const planned = await planStack<PlanView>(target, await recordStack(target, running, runCli, removed));
+  const { comparison } = planned;
   const plan: DeployPlan = {
-    comparison: comparison as DeployPlan["comparison"],
+    ...planned,
     swarm,
     networks: running.networks,
-    removed,
     started,
     resumed: comparison.services.flatMap(({ name }) =>
       verdicts.some((own) => own.name === name && own.stopped) ? name : [],
     ),
     paths,
-    warnings: await checkStackData(target, comparison),
     failed: verdicts.filter(({ state }) => state === "failed").map(({ name }) => name),
     completing: verdicts.filter(({ cause }) => cause === "completing").map(({ name }) => name),
   };
@@ -285,34 +257,6 @@ function showPlan({ target, loaded, findings }: DeploySession, plan: DeployPlan,
       "",
     ]),
   );
-}
-
-async function applyPlan({ target, clients, flags }: DeploySession, stack: StackDraft, plan: DeployPlan) {
-  const { removed } = plan;
-  const forced = [...plan.started, ...(plan.paths?.restarts ?? [])];
-  const planned = [...(plan.warnings?.values() ?? [])].flat();
-  writeStdout(`Deploying ${stack.project.name}\n`);
-  try {
-    // Each anonymous volume that is taken over from Compose is recorded in a config. These configs are outside the
-    // stack, so that the data is still found after `docker stack rm`.
-    for (const [record, volume] of stack.adoptions) {
-      if (stack.swarm.adoptedVolumes.has(record)) await call(target, { method: "DELETE", path: `/configs/${record}` });
-      const body = { Name: record, Data: Buffer.from(volume).toString("base64") };
-      await call(target, { method: "POST", path: "/configs/create", body });
-    }
-    for (const name of removed) await call(target, { method: "DELETE", path: `/services/${name}` });
-    const warnings = await runStackCli(
-      clients,
-      stack,
-      forced,
-      withoutUpdates(continuingJobs(plan), forwardTo(target)),
-      flags,
-    );
-    writeStderr(asText(warnings.filter((warning) => !planned.includes(warning))));
-  } catch (error) {
-    const hint = "a part of the plan may have been applied; deploy again to complete it";
-    throw new SkeinError("unavailable", messageOf(error), { hint });
-  }
 }
 
 const hostPort = struct({ Protocol: str, PublishedPort: int, TargetPort: int, PublishMode: str });

@@ -4,10 +4,10 @@
  */
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { messageOf } from "../../base/errors.ts";
-import { normalise, splitDomain, splitReference } from "../../base/image-reference.ts";
+import { isBuildTag, normalise, splitDomain, splitReference } from "../../base/image-reference.ts";
 import { parsePlatform } from "../../base/platform.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
-import { type ChosenImage, isBuildTag, ProjectBuilds, shortImageId } from "./builds.ts";
+import { type ChosenImage, ProjectBuilds, shortImageId } from "./builds.ts";
 import type { DockerClients } from "./clients.ts";
 import type { LoadedProject } from "./compose.ts";
 import {

@@ -1,5 +1,5 @@
 /** Decides which deployed services may take the defaults that they lack, without restarting anything for that. */
-import { differingPaths } from "../../console/stacks/compare.ts";
+import { differingPaths } from "../../base/stacks/specs.ts";
 import type { NamedVerdict } from "../../diagnostics/rows/types.ts";
 import type { DeployPlan } from "./plan.ts";
 
@@ -10,7 +10,6 @@ const affectsAllTasks = /^(?:TaskTemplate\.(?!Placement)|EndpointSpec)/;
 export function servicesReplacedAnyway({ comparison }: DeployPlan, verdicts: readonly NamedVerdict[]): Set<string> {
   const replaced = comparison.services.filter(({ before, after, plan }) => {
     const paths = before ? differingPaths(before, after).filter((path) => affectsAllTasks.test(path)) : [];
-    // Without a plan, the spec refers to a new network, secret or config.
     if (!plan || (plan.counts["is replaced"] ?? 0) > 0) return paths.length > 0;
     return paths.some((path) => path.startsWith("TaskTemplate.ContainerSpec."));
   });

@@ -3,11 +3,14 @@
  */
 import { isObject } from "../../base/collections/object.ts";
 import { publishOptions } from "../../base/net/publish-labels.ts";
+import { printableLine } from "../../base/quoting.ts";
 import { count } from "../../base/text.ts";
 import { valueAt } from "../../console/edit.ts";
 import { redactService } from "../../console/redact.ts";
-import { differingPaths, listAt, type RunningStack } from "../../console/stacks/compare.ts";
-import type { StackComparison } from "../../console/types.ts";
+import type { RunningStack } from "../../base/stacks/running.ts";
+import { differingPaths, listAt } from "../../base/stacks/specs.ts";
+import type { StackPlan } from "../../base/stacks/plan.ts";
+import type { ComparedService as Compared } from "../../base/stacks/types.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import { hostAccess, newTies } from "./access.ts";
 import type { PathPlan } from "./project-paths.ts";
@@ -15,7 +18,7 @@ import { type DeployedService, deployedSpec, type SwarmSurvey, surveyedNodeName 
 import { deployedMounts } from "./translate/paths.ts";
 import { firstReplicaVolume } from "./translate/replica-volumes.ts";
 
-type ComparedService = StackComparison<PlanView>["services"][number];
+type ComparedService = Compared<PlanView>;
 type ServicePort = DeployedService["Endpoint"]["Ports"][number];
 
 /** A service that is stopped while the `jobs` write to its data. */
@@ -28,12 +31,9 @@ export interface JobWriter {
   readonly isIdle: boolean;
 }
 
-export interface DeployPlan {
-  readonly comparison: StackComparison<PlanView>;
+export interface DeployPlan extends StackPlan<PlanView> {
   readonly swarm: SwarmSurvey;
   readonly networks: RunningStack["networks"];
-  /** The services that `--prune` removes. */
-  readonly removed: readonly string[];
   /** The stopped services that a forced update starts again. */
   readonly started: readonly string[];
   /** The file's services that `skein compose stop` has stopped, and that the deploy starts. */
@@ -44,8 +44,6 @@ export interface DeployPlan {
   readonly completing: readonly string[];
   readonly jobWriters?: readonly JobWriter[];
   readonly paths?: PathPlan;
-  /** The managers' warnings about data, by service. */
-  readonly warnings?: ReadonlyMap<string, readonly string[]>;
 }
 
 export const isJobSpec = (spec: unknown): boolean =>
@@ -54,60 +52,71 @@ const isUnscheduledJob = (spec: unknown): boolean => isJobSpec(spec) && !valueAt
 export const runsAtDeploy = (spec: unknown): boolean =>
   isUnscheduledJob(spec) && valueAt(spec, ["Mode", "ReplicatedJob", "TotalCompletions"]) !== 0;
 
+const needsDeploy = ({ name, changed, plan, after }: ComparedService, failed: readonly string[]): boolean =>
+  changed || (isJobSpec(after) ? failed.includes(name) : plan !== undefined);
+
+/** The services that the history lists for this deploy. */
+export function changedServices({ comparison, failed, removed, resumed = [] }: DeployPlan): string[] {
+  const updated = comparison.services.filter((service) => needsDeploy(service, failed)).map(({ name }) => name);
+  return [...new Set([...updated, ...resumed, ...removed])].sort();
+}
+
 /**
  * Whether anything needs to be deployed. Every deploy runs the jobs again, but an unchanged job counts as a reason to
  * deploy only if it has failed.
  */
 export function planHasChanges({ comparison, removed, failed, paths, resumed = [] }: DeployPlan): boolean {
   if (resumed.length > 0) return true;
-  const needsDeploy = ({ name, changed, plan, after }: ComparedService) =>
-    changed || (isJobSpec(after) ? failed.includes(name) : plan !== undefined);
   const { networks, contents, services } = comparison;
   return (
-    removed.length + networks.length + contents.length + (paths?.steps.length ?? 0) > 0 || services.some(needsDeploy)
+    removed.length + networks.length + contents.length + (paths?.steps.length ?? 0) > 0 ||
+    services.some((service) => needsDeploy(service, failed))
   );
 }
 
+const isContinuing = ({ name, changed, after }: ComparedService, completing: readonly string[]): boolean =>
+  !changed && runsAtDeploy(after) && completing.includes(name);
+
 /** Returns the unchanged jobs that are in the middle of a run. An update would kill that run, so they get none. */
 export const continuingJobs = ({ comparison, completing }: DeployPlan): string[] =>
-  comparison.services.flatMap(({ name, changed, after }) =>
-    !changed && runsAtDeploy(after) && completing.includes(name) ? name : [],
-  );
+  comparison.services.flatMap((service) => (isContinuing(service, completing) ? service.name : []));
 
-const row = (action: string, text: string): string => `  ${action.padEnd(10)} ${text}`;
-const detail = (text: string): string => row("", `  ${text}`);
+export const asText = (lines: Iterable<string>): string =>
+  [...lines].map((line) => `${printableLine(line)}\n`).join("");
+export const planRow = (action: string, text: string): string => `  ${action.padEnd(10)} ${text}`;
+export const planDetail = (text: string): string => planRow("", `  ${text}`);
 
 export function planLines(plan: DeployPlan): string[] {
   const { comparison, removed } = plan;
   const isDeployed = planHasChanges(plan);
   const specs = comparison.services.map(({ after }) => deployedSpec(after, ""));
   return [
-    ...comparison.networks.map((name) => row("create", `network ${name}`)),
-    ...comparison.contents.map(({ kind, name, isNew }) => row(isNew ? "create" : "change", `${kind} ${name}`)),
+    ...comparison.networks.map((name) => planRow("create", `network ${name}`)),
+    ...comparison.contents.map(({ kind, name, isNew }) => planRow(isNew ? "create" : "change", `${kind} ${name}`)),
     ...volumeLines(plan),
     ...pathLines(plan),
     ...(plan.jobWriters ?? []).map(({ name, jobs, isIdle }) =>
       isIdle
-        ? row("start", `service ${name} after ${jobs.join(" and ")}`)
-        : row("stop", `service ${name} during ${jobs.join(" and ")}, because they write to the same data`),
+        ? planRow("start", `service ${name} after ${jobs.join(" and ")}`)
+        : planRow("stop", `service ${name} during ${jobs.join(" and ")}, because they write to the same data`),
     ),
     ...comparison.services.flatMap((service) => [
-      ...serviceLines(service, isDeployed, plan),
+      ...servicePlanLines(service, isDeployed, plan),
       ...consequenceLines(service, plan),
     ]),
-    ...(plan.resumed ?? []).map((name) => row("start", `${name}, which is stopped`)),
+    ...(plan.resumed ?? []).map((name) => planRow("start", `${name}, which is stopped`)),
     ...specs.flatMap(({ Name, Labels, EndpointSpec }) =>
       EndpointSpec.Ports.map((port) => {
         const addresses = boundAddresses(Labels, port)?.join(", ") ?? "all addresses";
         const nodes = port.PublishMode === "host" ? "its nodes" : "every node";
         const published = `${port.PublishedPort || "a free port"}/${port.Protocol}`;
-        return row("publish", `${published} on ${addresses} of ${nodes}, to ${Name}:${port.TargetPort}`);
+        return planRow("publish", `${published} on ${addresses} of ${nodes}, to ${Name}:${port.TargetPort}`);
       }),
     ),
     ...comparison.others.map((name) =>
       removed.includes(name)
-        ? row("remove", `service ${name}; its volumes are kept`)
-        : row("left over", `service ${name}; --prune removes it once no profile has it`),
+        ? planRow("remove", `service ${name}; its volumes are kept`)
+        : planRow("left over", `service ${name}; --prune removes it once no profile has it`),
     ),
   ];
 }
@@ -127,14 +136,14 @@ function volumeLines({ comparison: { services }, swarm }: DeployPlan): string[] 
   const added = [...after]
     .filter((name) => !before.has(name))
     .map((name) => {
-      if (name.includes("{{")) return row("use", `a volume for each replica: ${name}`);
+      if (name.includes("{{")) return planRow("use", `a volume for each replica: ${name}`);
       const nodes = swarm.volumeNodes.get(name)?.map((id) => surveyedNodeName(swarm, id));
       return nodes
-        ? row("use", `volume ${name} on ${[...new Set(nodes)].join(", ")}`)
-        : row("create", `volume ${name}`);
+        ? planRow("use", `volume ${name} on ${[...new Set(nodes)].join(", ")}`)
+        : planRow("create", `volume ${name}`);
     });
   const left = [...before].filter((name) => !after.has(firstReplicaVolume(name)));
-  return [...added, ...left.map((name) => row("left over", `volume ${name}`))];
+  return [...added, ...left.map((name) => planRow("left over", `volume ${name}`))];
 }
 
 function pathLines({ comparison: { services }, paths }: DeployPlan): string[] {
@@ -145,37 +154,39 @@ function pathLines({ comparison: { services }, paths }: DeployPlan): string[] {
     ({ path, isWritable }) => isWritable && !kept.includes(path) && !path.endsWith(".sock"),
   );
   return [
-    ...(paths?.rows ?? []).map(([action, text]) => row(action, text)),
-    ...new Set(left.map(({ path }) => row("left over", `host path ${path}`))),
+    ...(paths?.rows ?? []).map(([action, text]) => planRow(action, text)),
+    ...new Set(left.map(({ path }) => planRow("left over", `host path ${path}`))),
   ];
 }
 
-function consequenceLines({ name, before, after, changed }: ComparedService, plan: DeployPlan): string[] {
+function consequenceLines({ name, before, after, changed, warnings }: ComparedService, plan: DeployPlan): string[] {
   if (!changed) return [];
   return [
     ...(plan.paths?.restarts.includes(name) ? ["needs new tasks to see the copied files"] : []),
     ...newTies(before, after, plan.swarm),
     ...hostAccess(after, plan.networks).map((access) => `host access: ${access}`),
-    ...(plan.warnings?.get(name) ?? []).map((warning) => `warning: ${warning}`),
-  ].map(detail);
+    ...warnings.map((warning) => `warning: ${warning}`),
+  ].map(planDetail);
 }
 
-function serviceLines(service: ComparedService, isDeployed: boolean, deploy: DeployPlan): string[] {
+export function servicePlanLines(
+  service: ComparedService,
+  isDeployed: boolean,
+  deploy: Pick<DeployPlan, "networks" | "started" | "completing">,
+): string[] {
   const { networks, started, completing } = deploy;
   const { name, before, after, changed, plan } = service;
   const title = `${isJobSpec(after) ? "job" : "service"} ${name}`;
-  if (!before) return [row("create", `${title} (${deployedSpec(after, "").TaskTemplate.ContainerSpec.Image})`)];
+  if (!before) return [planRow("create", `${title} (${deployedSpec(after, "").TaskTemplate.ContainerSpec.Image})`)];
   const withNames = (line: string) => networks.reduce((text, { Id, Name }) => text.replaceAll(Id, Name), line);
-  const changes = specChanges(before, after).map((line) => detail(withNames(line)));
-  if (continuingJobs(deploy).includes(name)) return [row("continue", `${title}, which is still running`)];
+  const changes = specChanges(before, after).map((line) => planDetail(withNames(line)));
+  if (isContinuing(service, completing)) return [planRow("continue", `${title}, which is still running`)];
   if (isDeployed && runsAtDeploy(after)) {
-    const warning = completing.includes(name) ? [detail("warning: this stops the run that is in progress")] : [];
-    return [row("run again", title), ...changes, ...warning];
+    const warning = completing.includes(name) ? [planDetail("warning: this stops the run that is in progress")] : [];
+    return [planRow("run again", title), ...changes, ...warning];
   }
-  if (isJobSpec(after) || (!changed && !plan)) return [row(changed ? "update" : "unchanged", title), ...changes];
-  // There is no plan if the spec refers to a network, secret or config that does not exist yet. Such a change always
-  // replaces the tasks.
-  if (!plan) return [row("restart", title), ...changes];
+  if (isJobSpec(after) || (!changed && !plan)) return [planRow(changed ? "update" : "unchanged", title), ...changes];
+  if (!plan) return [planRow("restart", title), ...changes];
 
   const { starts = 0, stops = 0, moves = 0, "is replaced": replaced = 0 } = plan.counts;
   const effects = [
@@ -190,10 +201,10 @@ function serviceLines(service: ComparedService, isDeployed: boolean, deploy: Dep
   ].filter(Boolean);
   return [
     started.includes(name)
-      ? row("start", `${title}, which has stopped`)
-      : row(replaced + moves > 0 ? "restart" : "update", `${title}: ${effects.join("; ") || "restarts nothing"}`),
+      ? planRow("start", `${title}, which has stopped`)
+      : planRow(replaced + moves > 0 ? "restart" : "update", `${title}: ${effects.join("; ") || "restarts nothing"}`),
     ...changes,
-    ...[...new Set(warnings)].map((warning) => detail(`warning: ${warning}`)),
+    ...[...new Set(warnings)].map((warning) => planDetail(`warning: ${warning}`)),
   ];
 }
 

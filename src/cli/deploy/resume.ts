@@ -35,7 +35,7 @@ const serviceUpdate = struct({ UpdateStatus: struct({ Message: str }) });
 export function reportStillStopped({ name, jobs, isIdle }: JobWriter): void {
   writeStderr(
     `${name} stays stopped, because ${jobs.join(" and ")} ${isIdle ? "did not complete" : "may have changed its data"}; ` +
-      "to start it, deploy again, with this file or the previous one\n",
+      "to start it, deploy again, or use skein rollback\n",
   );
 }
 
@@ -48,6 +48,7 @@ export async function resumeAfterJobs(
   project: ComposeProject,
   writer: JobWriter,
   timeoutMs: number | undefined,
+  signal: AbortSignal,
 ): Promise<void> {
   const read = async () => {
     const verdicts = await readVerdicts(target, project.name);
@@ -58,7 +59,7 @@ export async function resumeAfterJobs(
     // The stopped service's own verdict is never ready, so the watch continues until the list is empty.
     return isWaiting ? verdicts.filter(({ name }) => name === writer.name || writer.prerequisites.includes(name)) : [];
   };
-  const { result } = await watchRelease({ read, show() {}, timeoutMs, clock: systemClock });
+  const { result } = await watchRelease({ read, show() {}, timeoutMs, clock: systemClock, signal });
   if (result === "ready") await resumeServices(target, project, [writer.name]);
   else reportStillStopped(writer);
 }

@@ -2,30 +2,24 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { join } from "node:path";
-import type { EngineAddress } from "../../base/engine-client.ts";
-import { valueAt } from "../../console/edit.ts";
-import { isCliNotice } from "../../console/stacks/cli.ts";
-import { withForcedUpdate } from "../../console/stacks/compare.ts";
-import { type CliHandler, forwardTo, jsonResponse, listenerOf } from "../../console/stacks/endpoint.ts";
-import { writeStdout } from "../output.ts";
-import { isBuildTag } from "./builds.ts";
+import { valueAt } from "../../base/collections/object.ts";
+import { type CliHandler, isCliNotice, listenerOf } from "../../base/stacks/endpoint.ts";
+import { withForcedUpdate } from "../../base/stacks/specs.ts";
 import type { DockerClients } from "./clients.ts";
-import { type DeployPlan, runsAtDeploy } from "./plan.ts";
 import type { ImageFlags } from "./pull-policy.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import { extendServiceSpec, renderStackFile } from "./translate/stack-file.ts";
-import { stoppedText } from "../../swarm/status/names.ts";
 
 /**
- * Runs the CLI against a private socket whose requests go to `engine`, which either previews or applies them. Returns
- * the CLI's warnings. The services in `forced` get new tasks even if their specs are unchanged.
+ * Runs the CLI against a private socket whose requests go to `engine`. Returns the CLI's warnings. The services in
+ * `forced` get new tasks even if their specs are unchanged.
  */
 export async function runStackCli(
   clients: DockerClients,
   stack: StackDraft,
   forced: readonly string[],
   engine: CliHandler,
-  { withRegistryAuth }: ImageFlags = {},
+  { withRegistryAuth }: ImageFlags,
 ): Promise<string[]> {
   for (const [name, content] of stack.inlineFiles) clients.writeFile(name, content);
   const file = clients.writeFile("stack.yaml", renderStackFile(stack));
@@ -45,8 +39,7 @@ export async function runStackCli(
     if (withRegistryAuth) deploy.push("--with-registry-auth");
     const env = withRegistryAuth ? environmentForCredentials(stack) : {};
     const { stderr } = await clients.run([`--host=unix://${socket}`, ...deploy, stack.project.name], { env });
-    // The deploy starts the stopped services afterwards.
-    return stderr.split("\n").filter((line) => !isCliNotice(line) && !line.endsWith(stoppedText));
+    return stderr.split("\n").filter((line) => !isCliNotice(line));
   } finally {
     server.close();
     server.closeAllConnections();
@@ -62,29 +55,4 @@ function environmentForCredentials({ services }: StackDraft): NodeJS.ProcessEnv 
     services.some(({ source: { environment } }) => name in environment && environment[name] === undefined);
   const selectsEngine = (name: string) => /^DOCKER_(?:HOST|CONTEXT|TLS|CERT_PATH|API_VERSION)/.test(name);
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !isUnset(name) && !selectsEngine(name)));
-}
-
-/** Gives an unchanged stack the user's registry credentials. Jobs are left out, because an update would run them. */
-export async function storeCredentials(
-  target: EngineAddress,
-  clients: DockerClients,
-  stack: StackDraft,
-  plan: DeployPlan,
-) {
-  const skipped = plan.comparison.services.flatMap(({ name, after }) => {
-    const isBuilt = isBuildTag(String(valueAt(after, ["TaskTemplate", "ContainerSpec", "Image"])));
-    return isBuilt || runsAtDeploy(after) ? name : [];
-  });
-  if (skipped.length === plan.comparison.services.length) return;
-  writeStdout("Storing the registry credentials, which restarts nothing\n");
-  await runStackCli(clients, stack, [], withoutUpdates(skipped, forwardTo(target)), { withRegistryAuth: true });
-}
-
-/** Acknowledges the updates of the named services without applying them, and passes all other requests to `engine`. */
-export function withoutUpdates(services: readonly string[], engine: CliHandler): CliHandler {
-  return async (request) => {
-    const isUpdate = /^\/services\/[^/]+\/update$/.test(request.path);
-    const isSkipped = isUpdate && services.includes(String(valueAt(request.body, ["Name"])));
-    return isSkipped ? jsonResponse({}) : await engine(request);
-  };
 }

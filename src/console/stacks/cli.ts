@@ -10,6 +10,7 @@ import { createServer, type RequestListener } from "node:http";
 import { tmpdir } from "node:os";
 import { delimiter, dirname, join } from "node:path";
 import { errnoOf, invalid, SkeinError } from "../../base/errors.ts";
+import { isCliNotice } from "../../base/stacks/endpoint.ts";
 import { removeTreeLater } from "../../base/storage/remove-tree.ts";
 import { type StackUpload, TOOL_DIR, withUserPaths } from "./upload.ts";
 
@@ -96,9 +97,6 @@ async function populate(root: string, cli: DockerCli, upload: StackUpload): Prom
     }
   }
 }
-
-/** Whether a line of the CLI's output is empty or a notice about its command line, which the user did not type. */
-export const isCliNotice = (line: string) => line.trim() === "" || /--detach/.test(line);
 
 export interface DeployRun {
   readonly cli: DockerCli;

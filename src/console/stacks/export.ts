@@ -5,7 +5,8 @@
 import { stringify } from "yaml";
 import { isObject } from "../../base/collections/object.ts";
 import { valueAt } from "../edit.ts";
-import { IMAGE_LABEL, listAt, type RunningStack } from "./compare.ts";
+import type { RunningStack } from "../../base/stacks/running.ts";
+import { IMAGE_LABEL, listAt } from "../../base/stacks/specs.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 
 type Section = Record<string, unknown>;

@@ -1,21 +1,27 @@
 /** Routes for stack files: export a stack, compare a file with it, and deploy the file. */
-import { messageOf, notFound } from "../../base/errors.ts";
-import { recordAudit } from "../audit.ts";
 import type { EngineAddress } from "../../base/engine-client.ts";
-import { type ConsoleRoute, pageJson, consoleRoute } from "../routes.ts";
-import { findDockerCli, runStackDeploy } from "./cli.ts";
-import { compareStack, differingPaths, loadStack } from "./compare.ts";
-import { checkStackData } from "./data-warnings.ts";
-import { forwardTo, listenerOf } from "./endpoint.ts";
+import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { str, struct } from "../../base/go-json.ts";
+import { DeployLock } from "../../base/stacks/deploy-lock.ts";
+import type { StackPlan } from "../../base/stacks/plan.ts";
+import { replayPlan } from "../../base/stacks/replay.ts";
+import { loadStack } from "../../base/stacks/running.ts";
+import { differingPaths } from "../../base/stacks/specs.ts";
+import type { StackComparison } from "../../base/stacks/types.ts";
+import { recordAudit } from "../audit.ts";
+import { type ConsoleRoute, consoleRoute, pageJson } from "../routes.ts";
+import type { ApplyOutcome, StackExport, UploadPreview } from "../types.ts";
+import { findDockerCli } from "./cli.ts";
+import { planUpload } from "./compare.ts";
 import { stackFileOf } from "./export.ts";
-import type { StackComparison, StackExport } from "../types.ts";
-import { parseUpload } from "./upload.ts";
+import { historyRoutes } from "./history.ts";
+import { parseUpload, type StackUpload, unsetVariables } from "./upload.ts";
 
 /** Room for dozens of configs of the largest size, in base64. */
 const MAX_UPLOAD_BYTES = 64 << 20;
 
 /** Lists what an exported file fails to express, given its comparison with the running stack. */
-function omissions({ services, networks, others }: StackComparison): string[] {
+function omissions({ comparison: { services, networks, others } }: StackPlan): string[] {
   const settings = services.flatMap(({ name, before, after }) => {
     // List indexes are dropped from the paths, because a position is of little use to the user.
     const paths = before ? differingPaths(before, after).map((path) => path.replace(/\.\d+(?=\.|$)/g, "")) : [];
@@ -28,6 +34,11 @@ function omissions({ services, networks, others }: StackComparison): string[] {
   ];
 }
 
+const previewOf = (comparison: StackComparison, upload: StackUpload): UploadPreview => ({
+  ...comparison,
+  unsetVariables: unsetVariables(upload),
+});
+
 export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
   const prepare = (name: string) => Promise.all([findDockerCli(), loadStack(target, name)]);
   const uploadRoute = (action: string, handle: Parameters<typeof consoleRoute>[3]): ConsoleRoute => ({
@@ -39,7 +50,7 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
       const [cli, stack] = await prepare(name);
       if (stack.services.length === 0) throw notFound(`stack ${name} not found`);
       const file = stackFileOf(stack, !cli.isLegacy);
-      const omitted = await compareStack(target, cli, stack, parseUpload({ file }), signal).then(omissions, (error) => [
+      const omitted = await planUpload(target, cli, stack, parseUpload({ file }), signal).then(omissions, (error) => [
         `unknown, because the file cannot be deployed as it is: ${messageOf(error)}`,
       ]);
       const head = [
@@ -52,29 +63,37 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
     }),
     uploadRoute("compare", async ({ body, params: { name = "" }, signal }) => {
       const upload = parseUpload(body);
-      const comparison = await compareStack(target, ...(await prepare(name)), upload, signal);
-      await checkStackData(target, comparison);
-      return pageJson(comparison);
+      const { comparison } = await planUpload(target, ...(await prepare(name)), upload, signal);
+      return pageJson(previewOf(comparison, upload));
     }),
+    // With the `fingerprint` of a preview, it applies only the changes that the preview showed.
     uploadRoute("deploy", async ({ body, params: { name = "" }, signal, user }) => {
       const upload = parseUpload(body);
-      const [cli, stack] = await prepare(name);
-      // The CLI stops at the first error, which would leave the stack half deployed. A preview finds most errors first.
-      const comparison = await compareStack(target, cli, stack, upload, signal);
-      await checkStackData(target, comparison);
-      const change = comparison.services
-        .flatMap((service) => (service.changed || service.plan ? service.name : []))
-        .join(", ");
-      const audit = { type: "stack", action: "deploy", id: name, name } as const;
+      const { fingerprint } = struct({ fingerprint: str })(body, "");
+      const outcome = (value: ApplyOutcome<UploadPreview>) => pageJson(value);
+      // The page cannot interrupt a wait for the release, so the lock ends with the request. The managers judge the result.
+      await using lock = new DeployLock(target, name, user.name, "deploy");
+      const holder = await lock.tryLock();
+      if (holder) return outcome({ holder });
+      const plan = await planUpload(target, ...(await prepare(name)), upload, signal);
+      const { comparison } = plan;
+      if (fingerprint && fingerprint !== comparison.fingerprint)
+        return outcome({ preview: previewOf(comparison, upload) });
+
+      const changed = comparison.services.flatMap((service) => (service.changed || service.plan ? service.name : []));
+      const audit = { type: "stack", id: name, name, change: changed.join(", ").slice(0, 1_000) };
+      // Without the request's signal: closing the page must not leave the stack half deployed.
+      const apply = async () => void (await replayPlan(target, plan, { signal: lock.signal }));
+      const hasChanges = changed.length + comparison.networks.length + comparison.contents.length > 0;
       try {
-        // Without the request's signal: closing the page must not leave the stack half deployed.
-        const warnings = await runStackDeploy({ cli, stack: name, upload, engine: listenerOf(forwardTo(target)) });
-        await recordAudit(target, user, { ...audit, change });
-        return pageJson({ warnings });
+        await (hasChanges ? lock.release({ commit: "", changed, awaited: plan.order, stopped: [] }, apply) : apply());
       } catch (error) {
-        await recordAudit(target, user, { ...audit, change: `failed, and may be partly applied: ${change}` });
-        throw error;
+        await recordAudit(target, user, { ...audit, action: "deploy-failed" });
+        throw new SkeinError("unavailable", `the deploy failed, and may be partly applied: ${messageOf(error)}`);
       }
+      await recordAudit(target, user, { ...audit, action: "deploy" });
+      return outcome({});
     }),
+    ...historyRoutes(target),
   ];
 }

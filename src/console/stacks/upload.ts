@@ -1,5 +1,6 @@
 /** What a user uploads to deploy a stack, and its validation. Pure. */
 import { posix } from "node:path";
+import { parseDocument, visit } from "yaml";
 import { invalid } from "../../base/errors.ts";
 import { dict, str, struct } from "../../base/go-json.ts";
 
@@ -68,4 +69,17 @@ export function parseUpload(body: unknown): StackUpload {
       throw invalid(`the variable ${name} would configure the docker CLI itself; rename it`);
   }
   return { file: given.file, directory, files, variables: given.variables };
+}
+
+/** The variables that the CLI would silently replace with nothing. It substitutes in values, and `$$` is a dollar sign. */
+export function unsetVariables({ file, variables }: StackUpload): string[] {
+  const used = new Set<string>();
+  visit(parseDocument(file), {
+    Scalar(key, { value }) {
+      if (key === "key" || typeof value !== "string") return;
+      for (const [, bare, braced] of value.matchAll(/\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)\})/g))
+        used.add(bare ?? braced ?? "");
+    },
+  });
+  return [...used].filter((name) => name !== "" && !Object.hasOwn(variables, name)).sort();
 }

@@ -77,6 +77,20 @@ export class ObjectStore {
     return store;
   }
 
+  /** A copy of the store whose writes go nowhere, for dry runs. */
+  fork(): ObjectStore {
+    const backend: StoreBackend = {
+      load: () => this.#backend.load(),
+      commit: async () => ({ applied: true, revision: copy.#revision + 1n }),
+      watch: () => () => {},
+    };
+    const copy: ObjectStore = new ObjectStore(backend, this.#clock, this.#log);
+    for (const kind of objectKinds)
+      for (const object of this.#tables.all(kind)) copy.#tables.put(kind, object as never);
+    copy.#revision = this.#revision;
+    return copy;
+  }
+
   /** The current state. Callers must not modify the objects. */
   get view(): Reader {
     return this.#tables;

@@ -99,6 +99,7 @@ export class SimDaemon {
           node: () => swarm,
           interfaces,
           pinImage: (one) => pins.pin(one),
+          hasImage: (control, container) => pins.isAvailable(control, container),
           clock,
           moveNodes: () => moveNodesOf(cluster, clock),
           localNetwork: () => undefined,

@@ -176,6 +176,9 @@ export class FakeSwarm {
   }
 
   readonly control: ControlApi = {
+    draft: () => {
+      throw unavailable("the fake has no dry runs");
+    },
     cluster: () => {
       if (!this.cluster) throw unavailable("This node is not a swarm manager.");
       return this.cluster;

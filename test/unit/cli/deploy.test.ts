@@ -793,7 +793,7 @@ test("a job that nothing waits for gets a note on how to make it a server", () =
 });
 
 function planText(before: object, after: object, completing: string[] = []): string {
-  const services = [{ name: "app", before, after, changed: before !== after }];
+  const services = [{ name: "app", before, after, changed: before !== after, warnings: [] }];
   const comparison = { services, networks: ["new"], contents: [], others: [], warnings: [] };
   return planLines({
     comparison,
@@ -803,7 +803,7 @@ function planText(before: object, after: object, completing: string[] = []): str
     started: [],
     failed: [],
     completing,
-  }).join("\n");
+  } as never).join("\n");
 }
 
 test("the plan continues a running job unless the job has changed", () => {

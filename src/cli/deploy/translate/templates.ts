@@ -7,7 +7,7 @@ import { AnnotationsSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../../base/errors.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { expand } from "../../../base/template.ts";
-import { IMAGE_LABEL } from "../../../console/stacks/compare.ts";
+import { IMAGE_LABEL } from "../../../base/stacks/specs.ts";
 import { sampleTemplateContext } from "../../../swarm/specs/templates.ts";
 import { followsCompose, type ServiceDraft, type StackDraft } from "./draft.ts";
 import { swarmServiceName } from "./inputs.ts";

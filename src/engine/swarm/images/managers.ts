@@ -4,6 +4,7 @@ import { messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
 import { splitHostPort } from "../../../base/net/host-port.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
 import type { Image } from "../../../runtime/types.ts";
+import { retainedSpecs } from "../../../swarm/releases/records.ts";
 import { controlIfAny } from "../../../swarm/optional-control.ts";
 import type { ManagerTimes } from "./clocks.ts";
 import type { ImageHost, ImageUses } from "./types.ts";
@@ -75,7 +76,7 @@ export async function askUses(host: Asker, held: readonly Image[]): Promise<Imag
   const control = controlIfAny(host.node());
   if (control) {
     await control.catchUp(limit.signal);
-    return usesOf(images, control.services(), control.tasks());
+    return usesOf(images, control.services(), control.tasks(), retainedSpecs(control));
   }
   const { wire, response } = await askManagers(host, undefined, limit.signal, async (wire) => {
     await wire.send({ op: "uses", images });

@@ -12,6 +12,7 @@ import { parsePlatform } from "../../../base/platform.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
 import { isImmutable } from "../../../swarm/specs/image-pin.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
+import { retainedSpecs } from "../../../swarm/releases/records.ts";
 import { controlIfAny } from "../../../swarm/optional-control.ts";
 import { localBlobs } from "./send.ts";
 import type { BlobProvider, ImageHost } from "./types.ts";
@@ -69,7 +70,7 @@ export class ImageRelay {
       else if (request.op === "age") await wire.send({ ageMs: await this.#ageOf(request) });
       else {
         const control = await this.#currentControl();
-        await wire.send(usesOf(request.images, control.services(), control.tasks()));
+        await wire.send(usesOf(request.images, control.services(), control.tasks(), retainedSpecs(control)));
       }
     } catch (error) {
       await wire.fail(error);

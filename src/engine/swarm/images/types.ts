@@ -31,6 +31,6 @@ export interface ImageUses {
   readonly named: readonly string[];
   /** Images that are pinned by a task that has ended. */
   readonly former: readonly string[];
-  /** Images that a rollback would run. */
+  /** Images that a rollback would run, to a service's previous spec or to a stack's release. */
   readonly rollback: readonly string[];
 }

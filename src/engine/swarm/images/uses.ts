@@ -1,7 +1,7 @@
 /** Which images services and tasks refer to, and which nodes may have them. Pure. */
 import { create } from "@bufbuild/protobuf";
 import { type Node, type Service, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import type { ContainerSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import type { ContainerSpec, ServiceSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
 import { digestPattern, normalise, parseReference, repositoryOf } from "../../../base/image-reference.ts";
@@ -55,6 +55,7 @@ export function usesOf(
   images: readonly { id: string; names: readonly string[] }[],
   services: readonly Service[],
   tasks: readonly Task[],
+  released: readonly ServiceSpec[] = [],
 ): ImageUses {
   const current = [
     ...services.flatMap((service) => [...specsInUse(service), service.previousSpec].map((spec) => spec?.task)),
@@ -71,7 +72,10 @@ export function usesOf(
     pinned: matching(current.filter(isPinned)),
     named: matching(current.filter((spec) => !isPinned(spec))),
     former: matching(ended.filter(isPinned)),
-    rollback: matching(services.filter((service) => !isJob(service)).map(({ previousSpec }) => previousSpec?.task)),
+    rollback: matching([
+      ...services.filter((service) => !isJob(service)).map(({ previousSpec }) => previousSpec?.task),
+      ...released.map(({ task }) => task),
+    ]),
   };
 }
 

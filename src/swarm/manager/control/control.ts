@@ -34,13 +34,14 @@ import type { Clock } from "../../../base/time/clock.ts";
 import { validityOf } from "../../ca/certificates.ts";
 import { formatUnlockKey } from "../../ca/encryption-at-rest.ts";
 import { lastRebalanceAt } from "../../status/move-status.ts";
-import { initialHold } from "../../specs/start-order.ts";
+import { removeReleasesOfEmptyStack } from "../../releases/records.ts";
+import { initialHold, stackOf } from "../../specs/start-order.ts";
 import type { Reader } from "../../store/memory.ts";
 import { type ObjectKind, type ObjectOf, versionOf } from "../../store/objects.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import type { ControlApi } from "../../types.ts";
-import type { AllocatorState } from "../allocator/state.ts";
+import { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL, withClusterDefaults } from "../bootstrap.ts";
 import { rootAfter } from "../ca/desired-root-ca.ts";
 import type { ExternalCaSource } from "../ca/external-cas.ts";
@@ -110,6 +111,10 @@ export function createControl(options: ControlOptions): ControlApi {
     catchUpWithLeader: async () => {},
     isLeader: () => true,
     warnings: () => [],
+    draft() {
+      const copy = store.fork();
+      return createControl({ ...options, store: copy, allocated: () => AllocatorState.of(copy.view, options.clock) });
+    },
     named: (kind, name) => {
       const found = store.view.byName(kind, name);
       return found?.spec?.annotations?.name === name && !isInternalSecret(found) ? found : undefined;
@@ -219,6 +224,7 @@ export function createControl(options: ControlOptions): ControlApi {
         if (!service) throw rpcError("NotFound", `service ${id} not found`);
         removeServiceWithData(tx, service, options.clock.now());
         removeOneOffsOf(tx, service);
+        removeReleasesOfEmptyStack(tx, stackOf(service.spec));
       }),
     ...serviceStopApi(store, options.clock),
     runJob: async (id) => {

@@ -30,7 +30,7 @@ import { atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { checkFileName } from "./validate.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
 
-const MAX_SECRET_BYTES = 500 * 1024;
+export const MAX_SECRET_BYTES = 500 * 1024;
 const MAX_CONFIG_BYTES = 1000 * 1024;
 
 function newSecret(spec: SecretSpec): Secret {

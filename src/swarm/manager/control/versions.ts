@@ -8,6 +8,8 @@ import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { Logger } from "../../../base/log.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import type { Clock } from "../../../base/time/clock.ts";
+import { retainedSpecs } from "../../releases/records.ts";
+import { internalSecrets } from "../../store/internal-secrets.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import type { ControlApi } from "../../types.ts";
@@ -84,7 +86,7 @@ export function contentChanges(
 const versionsIn = (view: Reader) =>
   kinds.flatMap((kind) => view.all(kind).flatMap(({ id, versionOf }) => (versionOf === "" ? [] : { kind, id })));
 
-/** The earlier versions that no service, rollback or unfinished task needs. This function is pure. */
+/** The earlier versions that no service, release, rollback or unfinished task needs. This function is pure. */
 function unusedVersions(view: Reader): { kind: VersionedKind; id: string }[] {
   const versions = versionsIn(view);
   if (versions.length === 0) return [];
@@ -92,6 +94,7 @@ function unusedVersions(view: Reader): { kind: VersionedKind; id: string }[] {
     ...view
       .all("service")
       .flatMap((service) => [...specsInUse(service), service.previousSpec].map((spec) => spec?.task)),
+    ...retainedSpecs({ internalSecrets: (prefix) => internalSecrets(view, prefix) }).map(({ task }) => task),
     ...view.all("task").flatMap((task) => (isOver(task) ? [] : [task.spec])),
   ]);
   const used = new Set([...specs].map(dependenciesOf).flatMap(({ secrets, configs }) => [...secrets, ...configs]));

@@ -1,8 +1,8 @@
-/** The Engine API that the confined CLI talks to: only the requests of `docker stack deploy`. */
+/** The Engine API that `docker stack deploy` talks to while its requests are recorded. It accepts no others. */
 import type { RequestListener } from "node:http";
 import { text } from "node:stream/consumers";
-import { forbidden, messageOf, SkeinError } from "../../base/errors.ts";
-import { type EngineAddress, exchange } from "../../base/engine-client.ts";
+import { forbidden, messageOf, SkeinError } from "../errors.ts";
+import { type EngineAddress, exchange } from "../engine-client.ts";
 
 export interface CliRequest {
   readonly method: "GET" | "POST";
@@ -27,6 +27,9 @@ export type CliHandler = (request: CliRequest) => Promise<CliResponse>;
 const allowed =
   /^(?:GET \/(?:_ping|version|info|distribution\/.+\/json|(?:networks|secrets|configs|services)(?:\/[^/]+)?)|POST \/(?:networks\/create|(?:secrets|configs|services)\/(?:create|[^/]+\/update)))$/;
 
+/** Whether a line of the CLI's output is empty or a notice about its command line, which the user did not type. */
+export const isCliNotice = (line: string) => line.trim() === "" || /--detach/.test(line);
+
 export const jsonResponse = (value: unknown, status = 200): CliResponse => ({ status, body: JSON.stringify(value) });
 
 /** Passes each request on to the engine. */
@@ -50,7 +53,7 @@ export const listenerOf =
       const method = request.method === "HEAD" ? "GET" : request.method;
       const path = url.replace(/^\/v[\d.]+(?=\/)|\?.*$/g, "");
       if ((method !== "GET" && method !== "POST") || !allowed.test(`${method} ${path}`)) {
-        throw forbidden(`the console does not pass on ${method} ${path}`);
+        throw forbidden(`a deploy does not pass on ${method} ${path}`);
       }
       const body = await text(request);
       const registryAuth = request.headers["x-registry-auth"]?.toString();

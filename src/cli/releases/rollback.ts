@@ -1,0 +1,87 @@
+/** The steps of `skein rollback`. The managers plan and apply it, because they have the release's specs. */
+import { type EngineAddress, formatAddress } from "../../base/engine-client.ts";
+import { invalid } from "../../base/errors.ts";
+import { shellWord } from "../../base/quoting.ts";
+import { loadStack, previewRollback, type RunningStack } from "../../base/stacks/running.ts";
+import { type RollbackChoice, type RollbackPlan, releaseResultText } from "../../base/stacks/types.ts";
+import type { PlanView } from "../../diagnostics/inspect/types.ts";
+import { asText, planDetail, planRow, servicePlanLines } from "../deploy/plan.ts";
+import { writeStdout } from "../output.ts";
+import type { WaitFlags } from "../wait.ts";
+import { CommandLock, planAgain } from "./command-lock.ts";
+import { localMinute } from "./local-minute.ts";
+
+export interface RollbackFlags extends WaitFlags {
+  readonly exclude?: readonly string[];
+  readonly dryRun?: boolean;
+  readonly yes?: boolean;
+}
+
+function rollbackLines(plan: RollbackPlan<PlanView>, networks: RunningStack["networks"]): string[] {
+  const { number } = plan.target;
+  const jobs = plan.jobsSince.join(", ");
+  return [
+    ...plan.contents.map(({ kind, name }) => planRow("restore", `${kind} ${name}`)),
+    ...plan.services.flatMap((service) => [
+      ...servicePlanLines(service, false, { networks, started: [], completing: [] }),
+      ...service.warnings.map((warning) => planDetail(`warning: ${warning}`)),
+    ]),
+    ...plan.started.map((name) => planRow("start", `service ${name}, which a deploy has left stopped`)),
+    ...plan.kept.map(({ name, reason }) => planRow("stays", `${name}: ${reason}`)),
+    ...plan.missing.map((name) => planRow("absent", `${name}: it was removed, and a rollback creates no service`)),
+    "",
+    "Data and replica counts stay as they are, and so do the mounts and constraints of pinned services.",
+    ...(jobs ? [`Jobs that have run since release ${number}, and are not undone: ${jobs}`] : []),
+  ];
+}
+
+function refuseUndecided(
+  stack: string,
+  { target, undecided, services, started }: RollbackPlan,
+  choice: RollbackChoice,
+) {
+  if (undecided.length === 0) return;
+  const command = (words: readonly string[]) =>
+    ["skein rollback", stack, target.number, ...words.map(shellWord)].join(" ");
+  const names = undecided.map(({ name }) => name);
+  const all = new Set([...services.map(({ name }) => name), ...started, ...names]);
+  throw invalid(
+    [
+      ...undecided.map(({ name, changes }) => `${name} has data, and would get ${changes.join(" and ")}`),
+      "That may not fit the data, as after an upgrade of a database. Nothing was changed.",
+      `To leave it as it is: ${command([...choice.excluded, ...names].flatMap((name) => ["--exclude", name]))}`,
+      `To take it back too: ${command([...all])}`,
+    ].join("\n"),
+  );
+}
+
+export async function rollBackStack(target: EngineAddress, stack: string, given: RollbackChoice, flags: RollbackFlags) {
+  await using lock = new CommandLock(target, stack, "rollback");
+  while (true) {
+    // A waiting deploy is taken over only once the plan is accepted.
+    if (!flags.dryRun) await lock.awaitTurn("probe");
+    const [plan, { networks }] = await Promise.all([
+      previewRollback<PlanView>(target, stack, given),
+      loadStack(target, stack),
+    ]);
+    refuseUndecided(stack, plan, given);
+    const { number, at, user, commit } = plan.target;
+    const origin = [localMinute(at), user, commit && `commit ${commit}`, releaseResultText(plan.target)];
+    const heading = [
+      `Stack: ${stack} (${formatAddress(target)})`,
+      `Back to release ${number}: ${origin.filter(Boolean).join(", ")}`,
+    ];
+    writeStdout(asText([...heading, "", ...rollbackLines(plan, networks), ""]));
+    if (plan.services.length + plan.started.length === 0) return void writeStdout("Nothing needs to change.\n");
+    if (flags.dryRun) return;
+
+    await (flags.yes ? lock.awaitTurn() : lock.confirm(`Roll ${stack} back to release ${number}?`));
+    const release = await lock.rollBack(given, plan.fingerprint);
+    if (release) {
+      writeStdout(`Rolling back ${stack}, as release ${release.number}\n`);
+      return void (await lock.awaitRelease(flags, release.awaited));
+    }
+    planAgain(flags, "rollback");
+    await lock.unlock();
+  }
+}

@@ -1,0 +1,168 @@
+/** Decides which services a rollback changes, starts and leaves alone. It only reads the swarm. */
+import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { RestartPolicy_RestartCondition } from "#proto/docker/swarmkit/types_pb.js";
+import { notFound } from "../../base/errors.ts";
+import { isBuildTag, parseReference, repositoryOf } from "../../base/image-reference.ts";
+import { labelValue } from "../../base/labels/values.ts";
+import type { RollbackChoice, RollbackEffects } from "../../base/stacks/types.ts";
+import { stays } from "../manager/data/pins/pinned.ts";
+import { scheduleOf } from "../manager/jobs/record.ts";
+import { listJobs } from "../manager/jobs/status.ts";
+import { isFinishedScript } from "../manager/orchestrator/tasks/one-shot.ts";
+import { isUpdateWaiting } from "../manager/orchestrator/updates/update-status.ts";
+import { isJob } from "../manager/tasks.ts";
+import { containerOf } from "../specs/image-pin.ts";
+import { prerequisitesOf } from "../specs/start-order.ts";
+import { nameOf } from "../status/names.ts";
+import type { ControlApi } from "../types.ts";
+import { accessOf } from "../volumes/access.ts";
+import { latestRunNumber, servicesOfStack, withNetworkTargets } from "./history.ts";
+import { type ReleaseRecord, savedSpec } from "./records.ts";
+import { imageIdentity, isSameServiceSpec, restoredSpec, withoutJobWaits } from "./restored-spec.ts";
+
+export interface RollbackSteps extends RollbackEffects {
+  readonly updates: readonly { readonly service: Service; readonly spec: ServiceSpec }[];
+  /** Why the rollback cannot be applied. */
+  readonly problems: readonly string[];
+}
+
+const UNCHANGED = "it is unchanged";
+
+const imageOf = (spec: ServiceSpec | undefined): string => containerOf(spec?.task)?.image ?? "";
+const repositoryIn = (spec: ServiceSpec): string => repositoryOf(parseReference(imageOf(spec)));
+
+/** A migration that could not become a job is a service that others wait for, and that runs once. */
+function jobNames(control: ControlApi, services: readonly Service[]): Set<string> {
+  const awaited = new Set(services.flatMap(({ spec }) => prerequisitesOf(spec)));
+  const runsOnce = ({ id, spec }: Service) =>
+    (spec?.task?.restart?.condition === RestartPolicy_RestartCondition.NONE &&
+      !containerOf(spec.task)?.healthcheck &&
+      !spec.endpoint?.ports.length) ||
+    control.tasks().some((task) => task.serviceId === id && (task.oneShot || isFinishedScript(task)));
+  return new Set(services.filter((it) => isJob(it) || (awaited.has(nameOf(it)) && runsOnce(it))).map(nameOf));
+}
+
+/**
+ * Whether the image of a pinned service is the application's, given the stack's specs at the time. A backup job, or a job
+ * that waits for the service, is no evidence: it may use a database's image for its client programs.
+ */
+function isApplicationImage(own: ServiceSpec, stack: readonly ServiceSpec[], pinned: ReadonlySet<string>): boolean {
+  const isEvidence = (spec: ServiceSpec) => {
+    if (isBuildTag(imageOf(spec)) && labelValue(spec.annotations?.labels, "skein.image.source") === "swarm")
+      return true;
+    if (!isJob({ spec })) return !pinned.has(nameOf({ spec }));
+    const isClient = prerequisitesOf(spec).includes(nameOf({ spec: own }));
+    return !isClient && !scheduleOf(spec) && accessOf(spec.annotations) === "none";
+  };
+  return stack.some((spec) => repositoryIn(spec) === repositoryIn(own) && isEvidence(spec));
+}
+
+const referencesIn = (spec: ServiceSpec | undefined) => {
+  const { secrets = [], configs = [] } = containerOf(spec?.task) ?? {};
+  return [
+    ...secrets.map(({ secretId, secretName }) => ({ kind: "secret" as const, id: secretId, name: secretName })),
+    ...configs.map(({ configId, configName }) => ({ kind: "config" as const, id: configId, name: configName })),
+  ];
+};
+
+/** The secrets and configs that only `spec` has. */
+const addedReferences = (spec: ServiceSpec | undefined, other: ServiceSpec | undefined) =>
+  referencesIn(spec).filter(({ id }) => !referencesIn(other).some((reference) => reference.id === id));
+
+/** Says which of the image and the secrets differ. */
+function riskyChanges(present: ServiceSpec, spec: ServiceSpec): string[] {
+  const isSameImage = imageIdentity(containerOf(present.task)) === imageIdentity(containerOf(spec.task));
+  const secrets = [...addedReferences(spec, present), ...addedReferences(present, spec)].filter(
+    ({ kind }) => kind === "secret",
+  );
+  return [
+    ...(isSameImage ? [] : [`the image ${imageOf(spec)}`]),
+    ...new Set(secrets.map(({ name }) => `another secret ${name}`)),
+  ];
+}
+
+/** Accepts a service's name with or without the stack's prefix. */
+function resolveNames(given: readonly string[], stack: string, services: readonly Service[]): string[] {
+  const names = services.map(nameOf);
+  return given.map((name) => {
+    const found = [`${stack}_${name}`, name].find((candidate) => names.includes(candidate));
+    if (!found) throw notFound(`the stack ${stack} has no service ${name}`);
+    return found;
+  });
+}
+
+/** `later` are the releases after `target`. */
+export function rollbackSteps(
+  control: ControlApi,
+  stack: string,
+  target: ReleaseRecord,
+  later: readonly ReleaseRecord[],
+  choice: RollbackChoice,
+): RollbackSteps {
+  const services = servicesOfStack(control, stack);
+  const named = resolveNames(choice.services, stack, services);
+  const excluded = resolveNames(choice.excluded, stack, services);
+  const isChosen = (name: string) => !excluded.includes(name) && (named.length === 0 || named.includes(name));
+  const saved = new Map((target.services ?? []).map((entry) => [nameOf({ spec: savedSpec(entry) }), entry]));
+  const savedSpecs = [...saved.values()].map(savedSpec);
+  const presentSpecs = services.flatMap(({ spec }) => spec ?? []);
+  const jobs = jobNames(control, services);
+  const pinned = new Set(services.filter(stays).map(nameOf));
+
+  const updates: RollbackSteps["updates"][number][] = [];
+  const kept: RollbackSteps["kept"][number][] = [];
+  const undecided: RollbackSteps["undecided"][number][] = [];
+  const problems: string[] = [];
+  for (const service of services) {
+    const name = nameOf(service);
+    const present = service.spec;
+    const entry = saved.get(name);
+    const keep = (reason: string, isRefusal = true) => {
+      if (isRefusal && named.includes(name)) problems.push(`${name} cannot be rolled back: ${reason}`);
+      else kept.push({ name, reason });
+    };
+    if (jobs.has(name)) keep("a rollback leaves jobs alone");
+    else if (!entry || !present) keep(`it is not part of release ${target.number}`);
+    else if (savedSpec(entry).mode.case !== present.mode.case) keep("its mode has changed");
+    else {
+      const old = withNetworkTargets(savedSpec(entry), (network) => control.named("network", network)?.id);
+      const spec = withoutJobWaits(restoredSpec(service, present, old), jobs);
+      const isHeld = service.startHold !== "" || isUpdateWaiting(service);
+      const isApplication = () =>
+        isApplicationImage(old, savedSpecs, pinned) && isApplicationImage(present, presentSpecs, pinned);
+      if (isSameServiceSpec(spec, isHeld ? present : withoutJobWaits(present, jobs))) keep(UNCHANGED, false);
+      else if (!isChosen(name))
+        kept.push({ name, reason: excluded.includes(name) ? "it is excluded" : "it is not named", isLeftOut: true });
+      else if (!pinned.has(name) || named.includes(name) || isApplication()) updates.push({ service, spec });
+      else if (riskyChanges(present, spec).length > 0) undecided.push({ name, changes: riskyChanges(present, spec) });
+      else keep("it has data, and its image is not the application's; name it to restore its settings");
+    }
+  }
+
+  const stops = later
+    .flatMap(({ result, stopped }) => (result === "ready" ? [] : stopped))
+    .filter(({ name }) => control.named("service", name)?.stopped && (named.length === 0 || named.includes(name)));
+  const active = listJobs(control).flatMap((job) => (job.active ? job.name : []));
+  for (const { name, jobs: writers } of stops) {
+    for (const job of writers.filter((writer) => active.includes(writer)))
+      problems.push(
+        `${job} has not ended, and writes to the data of ${name}; wait for it, or run skein job stop ${job}`,
+      );
+  }
+
+  const contents = updates.flatMap(({ service, spec }) => addedReferences(spec, service.spec));
+  return {
+    updates,
+    kept: kept.filter(({ name, reason }) => reason !== UNCHANGED || !stops.some((stop) => stop.name === name)),
+    undecided,
+    problems: [...new Set(problems)],
+    started: [...new Set(stops.map(({ name }) => name))],
+    missing: [...saved.keys()].filter((name) => !services.some((service) => nameOf(service) === name)),
+    contents: [...new Map(contents.map(({ id, kind, name }) => [id, { kind, name }])).values()],
+    jobsSince: services.flatMap((service) => {
+      const run = latestRunNumber(service);
+      return run !== undefined && run !== saved.get(nameOf(service))?.run ? nameOf(service) : [];
+    }),
+  };
+}

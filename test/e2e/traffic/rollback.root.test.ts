@@ -1,0 +1,58 @@
+/** A project's history, and its rollback from a client that has no project files. */
+import assert from "node:assert/strict";
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { LabProject } from "../../support/compose-project.ts";
+import { Load } from "../../support/load.ts";
+import { eventually } from "../../support/wait.ts";
+import { useLab } from "./lab.ts";
+
+test("a laptop without the project takes a site back two releases under load, and no request fails", async () => {
+  const lab = await useLab();
+  await lab.swarm();
+  const web = {
+    build: { dockerfile_inline: "FROM busybox\nCOPY built /www/" },
+    init: true,
+    command: ["sh", "-c", 'cd /www; { cat built /run/secrets/key; echo "$$WORD"; } >index.html; exec httpd -f'],
+    environment: ["WORD"],
+    secrets: ["key"],
+    ports: ["8482:80"],
+    deploy: { replicas: "$REPLICAS", update_config: { monitor: "1s" } },
+  };
+  const compose = { services: { web }, secrets: { key: { file: "./key" } } };
+  await using project = await LabProject.create(lab, "back", { "compose.yaml": compose }, { isLaptop: true });
+  for (const number of [1, 2, 3]) {
+    const variables = `WORD=word${number}\nREPLICAS=${number === 3 ? 2 : 1}`;
+    project.write({ ".env": variables, built: `image${number} `, key: `key${number} ` });
+    await project.deploy("--yes");
+  }
+  const page = async () => (await lab.in("manager", "curl", "-sm9", "127.0.0.1:8482")).stdout;
+  assert.equal(await page(), "image3 key3 word3\n");
+  for (const file of ["compose.yaml", ".env", "built", "key"]) rmSync(join(project.directory, file));
+  // Only the history refers to the first image now. Other files of this lab need the images without the label.
+  for (const { name } of lab.lab.spec.hosts) {
+    await lab.ok(name, "container", "prune", "--force");
+    await lab.ok(name, "image", "prune", "--all", "--force", "--filter=label=com.docker.compose.project=back");
+  }
+
+  const targets = lab.lab.spec.hosts.map(({ address }) => `${address}:8482`);
+  await using load = new Load({ targets, keepAlive: 0, fresh: 6, timeoutMs: 30_000 });
+  load.pace(50);
+  const moreRequests = async () => {
+    const { requests } = await load.count();
+    await eventually("100 more requests", async () => (await load.count()).requests > requests + 100);
+  };
+  await moreRequests();
+  const output = await project.shell("skein rollback back 1 --yes");
+  await moreRequests();
+  assert.deepEqual((await load.stop()).failures, []);
+  assert.match(output, /restore +secret back_key\n.*variable WORD: changed.*back is ready/s);
+  assert.doesNotMatch(output, /word\d|key\d/);
+  assert.equal(await page(), "image1 key1 word1\n");
+  assert.equal(await project.shell("docker stack services --format '{{.Replicas}}' back"), "2/2\n");
+  assert.match(
+    await project.shell("skein releases back"),
+    /\n4 .*@.* web +ready, rollback to 1\n3 .*ready, rolled back\n2 .*ready, rolled back\n1 .* ready\n$/,
+  );
+});
