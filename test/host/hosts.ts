@@ -147,16 +147,8 @@ test("a second run completes an interrupted one, and a third changes nothing", a
   assert.equal(await roles(), "one manager three manager two manager");
 });
 
-test("a new host rotates its containers' logs, unless it has log settings", async () => {
-  await onAll(`${boxImage} && docker run -d --init --name box box:1 sleep 9999`);
-  const [rotated, own] = (await onAll("docker inspect -f '{{json .HostConfig.LogConfig}}' box")).map((text) =>
-    JSON.parse(text),
-  );
-  assert.deepEqual(rotated, { Type: "json-file", Config: { "max-size": "20m", "max-file": "5" } });
-  assert.deepEqual(own, { Type: "local", Config: {} });
-});
-
 test("an upgrade does not begin without a manager, and stops at a host that fails", async () => {
+  await onAll(`${boxImage} && docker run -d --init --name box box:1 sleep 9999`);
   await third.run("systemctl stop skeind");
   await eventually("three is unreachable", async () =>
     /Unreachable/.test((await first.attempt("docker node ls")).stdout),
@@ -202,6 +194,13 @@ test("a 0.6 swarm with autolock is upgraded while its containers run, also from 
   assert.match(await laptop.run(UPGRADE), /Upgraded 0 hosts/);
   const backups = await onAll("ls /var/backups/skein 2>/dev/null | wc -l");
   assert.equal(Number(backups[0]) + Number(backups[1]) + Number(backups[2]), 3, "of four");
+});
+
+test("an upgraded host rotates its new containers' logs, unless it has log settings", async () => {
+  const settings = await onAll("docker inspect -f '{{json .HostConfig.LogConfig}}' $(docker create box:1 sh)");
+  const [rotated, own] = settings.map((text) => JSON.parse(text));
+  assert.deepEqual(rotated, { Type: "json-file", Config: { "max-size": "20m", "max-file": "5" } });
+  assert.deepEqual(own, { Type: "local", Config: {} });
 });
 
 test("only a named swarm is extended, here with a tarball and a sudo password", async () => {
