@@ -44,6 +44,11 @@ export function HostsLayer() {
     .flatMap((tasks): Place[] => {
       if (!("running" in tasks)) return [];
       const node = rows.get(tasks.id);
+      // What a down node last reported is not known to be running.
+      if (node?.state === "down")
+        return [
+          { name: node.name, node, tasks: { ...tasks, running: [], waiting: [...tasks.running, ...tasks.waiting] } },
+        ];
       if (node) return [{ name: node.name, node, tasks }];
       return tasks.id === "unplaced" && tasks.waiting.length > 0 ? [{ name: "unscheduled", node, tasks }] : [];
     })
@@ -57,7 +62,9 @@ export function HostsLayer() {
     [
       `${name}: ${node ? `${stateOf(node)}, ` : ""}${count(running.length, "task")}`,
       ...(running.length > 0 ? [describeTasks(running, nameOf)] : []),
-      ...(waiting.length > 0 ? [`not running: ${describeTasks(waiting, nameOf)}`] : []),
+      ...(waiting.length > 0
+        ? [`${node?.state === "down" ? "unknown" : "not running"}: ${describeTasks(waiting, nameOf)}`]
+        : []),
     ].join("; ");
   const placeOf = (at: number) => places[at] as Place;
   const most = Math.max(0, ...places.map(({ tasks: { running, waiting } }) => running.length + waiting.length));
@@ -237,7 +244,10 @@ function Problems({ places, ofService }: ProblemsProps) {
             <span>
               <b>{name}</b>
               {node && toneOf(node) !== "well" && ` is ${stateOf(node)}`}
-              {waiting.length > 0 && ` ${count(waiting.length, "task is not running", "tasks are not running")}`}
+              {waiting.length > 0 &&
+                (node?.state === "down"
+                  ? `; the state of ${count(waiting.length, "task")} is unknown`
+                  : ` ${count(waiting.length, "task is not running", "tasks are not running")}`)}
             </span>
             {degraded.length > 0 && (
               <span class="why">

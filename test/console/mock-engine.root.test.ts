@@ -195,6 +195,9 @@ test("pages follow a node that fails and returns, and say when they cannot", asy
 test("a down node's tasks are unknown, and its removal leads to the list of nodes", async () => {
   setNodes({ state: "down" });
   engine.routes.set("DELETE /nodes/w", () => ({}));
+  engine.setTable("placement", [{ id: "w", running: [1], waiting: [] }]);
+  await open("/networks?on=nodes");
+  await page.getByText("w is down; the state of 1 task is unknown").waitFor();
   for (const path of ["/services/db", "/nodes/w"]) {
     await open(path);
     await page.getByRole("row").getByText("unknown", { exact: true }).waitFor();
