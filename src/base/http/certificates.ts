@@ -92,6 +92,10 @@ const unknown = new Set([
   "UNABLE_TO_VERIFY_LEAF_SIGNATURE",
 ]);
 
+/** Returns what is wrong if the peer's certificate has an unknown issuer. Node appends advice about its own command line. */
+export const unknownAuthority = (error: unknown): string | undefined =>
+  unknown.has(errnoOf(error) ?? "") ? messageOf(error).split(";")[0] : undefined;
+
 /** Rewrites TLS errors to the messages that users know from Docker, and adds what to do. */
 export function explainTls(error: Error, host: string): Error {
   // OpenSSL's format for a peer's alert: "…:tls alert bad certificate:…:SSL alert number 42".
@@ -102,9 +106,8 @@ export function explainTls(error: Error, host: string): Error {
       : "";
     return new Error(`remote error: tls: ${alert}${hint}`, { cause: error });
   }
-  if (!unknown.has(errnoOf(error) ?? "")) return error;
-  // Node appends advice about its own command line.
-  const [what] = error.message.split(";");
+  const what = unknownAuthority(error);
+  if (what === undefined) return error;
   return new Error(
     `tls: failed to verify certificate: x509: certificate signed by unknown authority (${what}); ` +
       `put the CA certificate in ${CERTS_DIR}/${host}/ca.crt or among the system's certificates`,

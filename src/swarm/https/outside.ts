@@ -3,6 +3,7 @@ import { randomBytes } from "node:crypto";
 import { get as httpGet, type IncomingMessage } from "node:http";
 import * as z from "zod";
 import { messageOf } from "../../base/errors.ts";
+import { unknownAuthority } from "../../base/http/certificates.ts";
 import { sendHttpRequest } from "../../base/http/request.ts";
 import { shown } from "../../base/text.ts";
 import { CHALLENGE_PATH } from "./haproxy.ts";
@@ -73,6 +74,7 @@ export async function readDirectory({ directory, directoryCa }: Pick<HttpsOption
     const parsed = body.trimStart().startsWith("{") ? acmeDirectory.safeParse(JSON.parse(body)).data : undefined;
     return parsed ? (parsed.meta ?? {}) : `it is no ACME directory (status ${response.status})`;
   } catch (error) {
-    return messageOf(error).replace(/; if the root CA is installed locally.*/, " (a private CA needs --acme-ca)");
+    const untrusted = unknownAuthority(error);
+    return untrusted ? `${untrusted} (a private CA needs --acme-ca)` : messageOf(error);
   }
 }
