@@ -7,8 +7,11 @@ import { test } from "node:test";
 const root = join(import.meta.dirname, "../../..");
 const outsideComment = /^(?! *(?:\/?\*|\/\/)).*docker (?:volume (?:rm|remove|prune)|system prune.*--volumes)/m;
 
-test("only the message of a tombstone, which has no files, names a command that deletes a volume", () => {
+test("only the messages of a tombstone, which has no files, name a command that deletes a volume", () => {
   const files = globSync("{src,console}/**/*.{ts,tsx}", { cwd: root });
   const found = files.filter((file) => outsideComment.test(readFileSync(join(root, file), "utf8")));
-  assert.deepEqual(found, ["src/engine/store/volume-record.ts"]);
+  assert.deepEqual(found.sort(), [
+    "src/engine/store/volume-record.ts",
+    "src/swarm/manager/data/placement/wait-texts.ts",
+  ]);
 });
