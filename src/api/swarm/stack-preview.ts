@@ -43,7 +43,8 @@ export function stackPreviewRoutes(api: SwarmApi): ApiRoute[] {
       const body = specForApiVersion(await request.json(serviceSpec), request);
       const control = controlOf(api);
       const normalized = normalizedSpec(control, body);
-      if (request.query.bool("check")) checkSpecAlone(serviceSpecToProto(body), control.named("service", body.Name));
+      if (request.query.bool("check"))
+        checkSpecAlone(serviceSpecToProto(body), control.named("service", body.Name), control.nodes().length);
       return json(normalized);
     }),
     // The warnings about pins and data that creating or updating the service with this spec would give.

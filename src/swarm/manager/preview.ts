@@ -210,9 +210,10 @@ function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set(
   );
   const steps = isJob(service) ? jobSteps(world) : slots.flatMap((slot) => slotSteps(slot, undefined, world));
   const leaving = steps.flatMap((step) => (step.do === "stop" && isDesiredRunning(step.task) ? step.task : []));
+  const leavingBySlot = Map.groupBy(leaving, slotOf);
   const wishes = steps.flatMap((step): PlannedTask | [] => {
     if (step.do !== "create") return [];
-    const old = leaving.find((task) => slotOf(task) === slotOf(step.task));
+    const old = leavingBySlot.get(slotOf(step.task))?.[0];
     return { fresh: step.task, old, what: old ? "moves" : "starts" };
   });
   for (const slot of slots) {

@@ -49,6 +49,7 @@ import { accessProblem } from "../data/index.ts";
 import { durationMs } from "../defaults.ts";
 import { scheduleProblem } from "../jobs/check.ts";
 import { hasNoReplicas, keepsRun, specsInUse } from "../jobs/record.ts";
+import { limitProblem } from "./limits.ts";
 import { encryptionNames, noCapableNode, requiredEncryptionOf } from "../overlay/encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
 import { rpcError } from "./errors.ts";
@@ -305,8 +306,10 @@ function checkStartOrder(spec: ServiceSpec, store: Reader): void {
 }
 
 /** The checks that need no other object, so that a preview can run them before a stack's objects exist. */
-export function checkSpecAlone(spec: ServiceSpec, stored: Service | undefined): void {
+export function checkSpecAlone(spec: ServiceSpec, stored: Service | undefined, nodes: number): void {
   checkObjectName(spec.annotations);
+  const excess = limitProblem(spec, stored?.spec, nodes);
+  if (excess) throw invalidArgument(excess);
   checkLabels(spec, stored);
   checkMode(spec, stored?.spec);
   checkTask(spec.task, spec.annotations);
@@ -318,7 +321,7 @@ export function checkSpecAlone(spec: ServiceSpec, stored: Service | undefined): 
 /** Checks a new spec of a service (`serviceId` undefined = new). */
 export function checkService(spec: ServiceSpec, store: Reader, serviceId?: string, { isRollback = false } = {}): void {
   const stored = serviceId === undefined ? undefined : store.get("service", serviceId);
-  checkSpecAlone(spec, stored);
+  checkSpecAlone(spec, stored, store.all("node").length);
   const unenforceable = servicePolicyProblem(spec, store);
   if (unenforceable) throw invalidArgument(unenforceable);
   // A rollback restores the service even if one of its domains cannot be served, which is then a finding.
