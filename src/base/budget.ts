@@ -42,13 +42,14 @@ const MAX_JSON_VALUES = 200_000;
 
 /**
  * Refuses a JSON document with more than `limit` values, without parsing it. Parsing and validating a tiny value takes
- * hundreds of times its size, so a limit on bytes is not enough.
+ * hundreds of times its size, so a limit on bytes is not enough. `maxDepth` limits the nesting.
  */
-export function checkJsonValues(bytes: Uint8Array, limit = MAX_JSON_VALUES): void {
-  if (bytes.length <= limit) return;
+export function checkJsonValues(bytes: Uint8Array, limit = MAX_JSON_VALUES, maxDepth = limit): void {
+  if (bytes.length <= Math.min(limit, maxDepth)) return;
   const budget = new InputBudget(limit, `the document is too large: more than ${limit} values`);
   let isInString = false;
   let previous = "";
+  let depth = 0;
   for (let at = 0; at < bytes.length; at++) {
     const char = String.fromCharCode(bytes[at] ?? 0);
     if (isInString) {
@@ -57,6 +58,9 @@ export function checkJsonValues(bytes: Uint8Array, limit = MAX_JSON_VALUES): voi
     } else if (char > " ") {
       const startsValue = previous === "," || previous === "[" || previous === "{";
       if (startsValue && char !== "]" && char !== "}") budget.spend(1);
+      if (char === "]" || char === "}") depth--;
+      else if ((char === "[" || char === "{") && ++depth > maxDepth)
+        throw invalid(`the document is nested more than ${maxDepth} levels deep`);
       isInString = char === '"';
       previous = char;
     }

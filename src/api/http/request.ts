@@ -1,6 +1,7 @@
 /** The request that route handlers receive. Its query, filters and JSON body are parsed by Docker's rules. */
 import type { IncomingHttpHeaders } from "node:http";
 import { Readable } from "node:stream";
+import { checkJsonValues } from "../../base/budget.ts";
 import { invalid, SkeinError } from "../../base/errors.ts";
 import type { Decoder } from "../../base/go-json.ts";
 import { compareVersions } from "../../base/process/programs.ts";
@@ -8,6 +9,10 @@ import type { Filters } from "../../engine/types.ts";
 
 /** Limit for bodies that are parsed in memory, well above any env file. Archives are streamed and not limited. */
 export const MAX_JSON_BODY = 16 * 1024 * 1024;
+
+/** A container that publishes every TCP and UDP port has about 650,000. */
+const MAX_BODY_VALUES = 1_000_000;
+const MAX_JSON_DEPTH = 100;
 
 /** A client request with its route parameters. */
 export class ApiRequest<P extends string = string> {
@@ -74,6 +79,7 @@ export class ApiRequest<P extends string = string> {
     if (type !== undefined && !/^application\/json\b/i.test(type) && !/^text\/plain\b/i.test(type)) {
       throw invalid(`unsupported Content-Type header (${type}): must be 'application/json'`);
     }
+    checkJsonValues(raw, MAX_BODY_VALUES, MAX_JSON_DEPTH);
     return shape(parseJson(raw.toString("utf8")), "");
   }
 }

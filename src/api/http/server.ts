@@ -12,7 +12,7 @@ import { rpcErrorText } from "../../base/grpc/rpc-error.ts";
 import type { Logger } from "../../base/log.ts";
 import { type ClientDisconnect, clientDisconnectOf } from "./client-disconnect.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
-import { drained, hijackedOver, hijackHead, noInput, takeOver } from "./hijack.ts";
+import { drained, hijackedOver, hijackHead, noInput, takenFromParser, takeOver } from "./hijack.ts";
 import { jsonBytes } from "./json.ts";
 import { acceptLfRequest } from "./lf-requests.ts";
 import { refuseForeignPages } from "./origin.ts";
@@ -59,6 +59,11 @@ export function createHttpServer(options: HttpOptions): Server {
   // A client that half-closes still gets its response, as `nc` and `socat` expect. Node has no public option for this.
   Object.assign(server, { httpAllowHalfOpen: true });
   server.on("request", (request: IncomingMessage, response: ServerResponse) => {
+    // Node discards the rest of a body only if the handler read none of it. A client that is still sending would hang.
+    const { socket } = request;
+    response.once("finish", () => {
+      if (request.readableDidRead && !request.complete) finish(takenFromParser(socket));
+    });
     void serve(options, request, request, response, undefined);
   });
   server.on("upgrade", (request: IncomingMessage, socket: Duplex, head: Buffer) => {

@@ -502,3 +502,20 @@ test("an HTTP/2 connection is closed when the client closes its side", async () 
   socket.end().resume();
   await eventually("the server closes", () => socket.closed);
 });
+
+test("a client that sends a refused body to its end gets the response", async () => {
+  const size = 40 << 20;
+  const client = connect(socketPath);
+  client.write(`POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: ${size}\r\n\r\n`);
+  let isSent = false;
+  client.write(Buffer.alloc(size, " "), (error) => (isSent = !error));
+  await eventually("the body is sent", () => isSent).catch((error) => assert.fail(client.destroy() && error));
+  assert.match(await textOf(client), /^HTTP\/1.1 400 .*request body too large/s);
+});
+
+test("JSON that is too deep or has too many values is refused before it is parsed", async () => {
+  const nested = (depth: number) => `{"Name":"${"[".repeat(200)}","X":${"[".repeat(depth)}${"]".repeat(depth)}}`;
+  assert.equal((await call("POST", "/echo", nested(99))).status, 200);
+  assert.match((await call("POST", "/echo", nested(100))).body, /nested more than 100 levels/);
+  assert.match((await call("POST", "/echo", `{"X":[${"{},".repeat(1e6)}{}]}`)).body, /more than 1000000 values/);
+});
