@@ -80,7 +80,8 @@ export function configRoutes(api: SwarmApi): ApiRoute[] {
         control
           .configs()
           .filter((config) => matches(filters, config))
-          .map(configToJson),
+          // A deploy lists a config by its name, which is a prefix of the names of its earlier versions.
+          .map((config) => configToJson(config, config.versionOf === "")),
       );
     }),
     swarmRoute("POST", "/configs/create", async (request) => {

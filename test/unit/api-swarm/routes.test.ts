@@ -387,6 +387,19 @@ test("configs return their data, secrets do not", async () => {
   assert.equal((await s.api("GET", "/secrets/s")).status, 404);
 });
 
+test("a list omits the data of a config's earlier versions, which inspect returns", async () => {
+  await using s = await withSwarm();
+  for (const Name of ["c", "c.v1"]) await s.api("POST", "/configs/create", { Name, Data: "YWJj" });
+  Object.assign([...s.swarm.configs.values()][1] ?? assert.fail(), { versionOf: "c" });
+  type Listed = { Spec: { Data?: string } };
+  const listed = (await s.api("GET", "/configs")).json as Listed[];
+  assert.deepEqual(
+    listed.map(({ Spec }) => Spec.Data),
+    ["YWJj", undefined],
+  );
+  assert.equal(((await s.api("GET", "/configs/c.v1")).json as Listed).Spec.Data, "YWJj");
+});
+
 test("a node with a name in its spec is found by that name and by its host name", async () => {
   await using s = await withSwarm();
   const [node] = s.swarm.nodes.values();

@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { SecretReferenceSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { ConfigSpecSchema, SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { ConfigReferenceSchema, SecretReferenceSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { forwardEvents } from "../../../src/engine/swarm/events.ts";
 import { contentChanges } from "../../../src/swarm/manager/control/versions.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
@@ -166,4 +166,25 @@ test("a version's name is valid and unused", async (t) => {
   await world.put("one", inShop, long);
   await world.put("two", inShop, long);
   assert.deepEqual(world.stored(), [`${long.slice(3)}.v1=mine`, `${long.slice(3)}.v2=one`, `${long}=two`]);
+});
+
+test("beyond 16 MiB, the oldest unused versions of the largest config go, and no secret's", async (t) => {
+  const world = await swarm(t);
+  const { control } = world;
+  const put = async (name: string, data: Buffer) => {
+    const given = create(ConfigSpecSchema, { annotations: { name, labels: inShop }, data });
+    const known = control.named("config", name);
+    await (known ? control.updateConfig(known.id, versionOf(known), given) : control.createConfig(given));
+  };
+  for (const text of ["a", "b"]) await put("small", Buffer.from(text));
+  for (const text of ["a", "b"]) await world.put(text);
+  for (let version = 1; version <= 21; version++) await put("large", Buffer.alloc(1_000_000, version));
+  const target = { case: "file" as const, value: { name: "conf" } };
+  const used = { configId: control.named("config", "large.v1")?.id ?? "", configName: "large.v1", target };
+  await world.update(world.web, (spec) => containerOf(spec).configs.push(create(ConfigReferenceSchema, used)));
+  await world.run(2 * POLL_MS);
+  const exists = (name: string) => control.named("config", name) !== undefined;
+  const gone = Array.from({ length: 20 }, (_, index) => `large.v${index + 1}`).filter((name) => !exists(name));
+  assert.deepEqual(gone, ["large.v2", "large.v3", "large.v4"]);
+  assert.deepEqual([exists("small.v1"), world.stored().length], [true, 2]);
 });

@@ -56,12 +56,12 @@ export function secretToJson(secret: Secret) {
   };
 }
 
-export function configToJson(config: Config) {
+export function configToJson(config: Config, withData = true) {
   return {
     ...metaToJson(config.id, config.meta),
     Spec: {
       ...annotationsToJson(config.spec?.annotations),
-      Data: ptr(config.spec?.data, bytesToJson),
+      Data: ptr(withData ? config.spec?.data : undefined, bytesToJson),
       Templating: ptr(config.spec?.templating, driverToJson),
     },
   };

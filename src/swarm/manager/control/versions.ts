@@ -28,6 +28,8 @@ const GRACE_MS = 60_000;
 /** An earlier version may be the only copy of its content. */
 const RETENTION_DAYS = 30;
 const RETENTION_MS = RETENTION_DAYS * 24 * 3_600_000;
+/** Every manager has all configs in memory. Secrets have no such limit, because they cannot be restored from a checkout. */
+const MAX_UNUSED_CONFIG_BYTES = 16 * 2 ** 20;
 /**
  * Retention is measured by the wall clock, because it outlasts leaders. Timers do not follow that clock, so poll it.
  */
@@ -41,13 +43,12 @@ export function isFromOwnStack({ spec, versionOf }: Secret | Config, labels: Rec
   return versionOf === "" && Boolean(stack) && stack === labels[STACK_LABEL];
 }
 
+const versionNumber = ({ spec }: Secret | Config): number =>
+  Number(/\d+$/.exec(spec?.annotations?.name ?? "")?.[0] ?? 0);
+
 /** An unused name for an earlier version. It says nothing about the content, which may be secret. */
 export function versionName(kind: VersionedKind, name: string, view: Reader): string {
-  const numbers = view
-    .all(kind)
-    .flatMap(({ spec, versionOf }) =>
-      versionOf === name ? Number(/\d+$/.exec(spec?.annotations?.name ?? "")?.[0] ?? 0) : [],
-    );
+  const numbers = view.all(kind).flatMap((object) => (object.versionOf === name ? versionNumber(object) : []));
   for (let number = Math.max(0, ...numbers) + 1; ; number++) {
     const suffix = `.v${number}`;
     const candidate = name.slice(0, MAX_NAME_LENGTH - suffix.length) + suffix;
@@ -78,7 +79,7 @@ export function contentChanges(
         ? `service ${service} gets the earlier content of ${kind} ${family} that is kept as ${nameOf(next)}; ` +
             `${family} itself does not change`
         : `the content of ${kind} ${family} changed for service ${service}; ` +
-            `its previous content is kept as ${nameOf(old)} for at least ${RETENTION_DAYS} days`;
+            `its previous content is kept as ${nameOf(old)} for ${kind === "secret" ? "at least" : "up to"} ${RETENTION_DAYS} days`;
     });
   });
 }
@@ -101,7 +102,33 @@ function unusedVersions(view: Reader): { kind: VersionedKind; id: string }[] {
   return versions.filter(({ id }) => !used.has(id));
 }
 
-/** Removes earlier versions that have been unused for 30 days, or for a minute after the object itself was removed. */
+/**
+ * The IDs of the unused versions of configs that exceed the limit. Each is the oldest of the config whose versions take
+ * the most, so that a large config that changes often displaces no other. This function is pure.
+ */
+function surplusVersions(unused: readonly Config[]): Set<string> {
+  const sizeOf = ({ spec }: Config) => spec?.data.length ?? 0;
+  const oldestFirst = unused.toSorted((first, second) => versionNumber(first) - versionNumber(second));
+  const families = [...Map.groupBy(oldestFirst, ({ versionOf }) => versionOf).values()].map((versions) => ({
+    versions,
+    bytes: versions.reduce((sum, version) => sum + sizeOf(version), 0),
+  }));
+  const surplus = new Set<string>();
+  for (let total = families.reduce((sum, { bytes }) => sum + bytes, 0); total > MAX_UNUSED_CONFIG_BYTES; ) {
+    const largest = families.reduce((most, family) => (family.bytes > most.bytes ? family : most));
+    const oldest = largest.versions.shift();
+    if (!oldest) break;
+    surplus.add(oldest.id);
+    largest.bytes -= sizeOf(oldest);
+    total -= sizeOf(oldest);
+  }
+  return surplus;
+}
+
+/**
+ * Removes earlier versions that have been unused for 30 days, or for a minute if the object itself was removed or they
+ * exceed the limit.
+ */
 export class VersionCollector {
   readonly #store: ObjectStore;
   readonly #clock: Clock;
@@ -156,6 +183,7 @@ export class VersionCollector {
   #plan(view: Reader) {
     const now = this.#clock.now();
     const unused = new Set(unusedVersions(view).map(({ id }) => id));
+    const surplus = surplusVersions(view.all("config").filter(({ id }) => unused.has(id)));
     const due: { kind: VersionedKind; id: string }[] = [];
     const updates: { kind: VersionedKind; object: Secret | Config }[] = [];
     for (const { kind, id } of versionsIn(view)) {
@@ -164,7 +192,7 @@ export class VersionCollector {
       const unusedSinceMs = unused.has(id) ? (object.unusedSinceMs ?? BigInt(Math.round(now))) : undefined;
       if (unusedSinceMs !== object.unusedSinceMs) updates.push({ kind, object: { ...object, unusedSinceMs } });
       else if (unusedSinceMs === undefined) continue;
-      else if (Number(unusedSinceMs) + RETENTION_MS <= now || !view.byName(kind, object.versionOf))
+      else if (Number(unusedSinceMs) + RETENTION_MS <= now || surplus.has(id) || !view.byName(kind, object.versionOf))
         due.push({ kind, id });
     }
     return { due, updates, hasUnused: unused.size > 0 };
