@@ -80,7 +80,7 @@ function serviceSightings(
   const all = running === 0 || isCrashing || verdict.cause === "crashing" ? [any, outage] : [any];
 
   const isShort = running + completed < wanted;
-  const isAboutTasks = ["service-tasks", "service-memory"].includes(finding.code);
+  const isAboutTasks = ["service-tasks", "service-memory", "service-host-memory"].includes(finding.code);
   const hasFailed = verdict.state === "failed" || update.state.endsWith("paused");
   // The finding recalls crashes for an hour, although the service works again.
   if (!isShort) return isAboutTasks && !hasFailed ? [] : all;

@@ -6,6 +6,10 @@ import { type FindingSubject, finding, subjectOf, theSwarm } from "../health/fin
 import type { CheckedNode, DoctorFacts } from "./facts.ts";
 import type { CheckOutcome } from "./types.ts";
 import { quorumOf } from "../health/swarm-findings.ts";
+import { STORE_UNUSABLE } from "../../swarm/node/messages.ts";
+
+/** etcd allocates its log in files of this size. */
+const FULL_DISK_BYTES = 64_000_000;
 
 export const needsManager: CheckOutcome = { findings: [], observed: "", skipped: "needs a manager with quorum" };
 
@@ -28,11 +32,19 @@ export function checkNodes({ swarm, unchecked }: DoctorFacts): CheckOutcome {
   return { findings, observed: `${ready} of ${swarm.nodes.length} ready`, isImpaired: ready < swarm.nodes.length };
 }
 
-export function checkQuorum({ manager, swarm }: DoctorFacts): CheckOutcome {
+/** A new cluster is the remedy only for managers that are gone. Nothing is lost with one whose store merely fails. */
+function quorumCode(why: string, checked: DoctorFacts["checked"]) {
+  const isDiskFull = checked.some(({ facts }) => facts.disks.some(({ free }) => free < FULL_DISK_BYTES));
+  if (isDiskFull || /no space left|disk quota exceeded/i.test(why)) return "store-disk-full";
+  return why.includes(STORE_UNUSABLE) ? "store-unusable" : "quorum-lost";
+}
+
+export function checkQuorum({ manager, swarm, checked }: DoctorFacts): CheckOutcome {
   if (!manager) return { ...needsManager, skipped: "needs a manager" };
   if (!swarm) {
     const what = "no quorum: nothing can be changed or rescheduled";
-    return { findings: [finding("quorum-lost", theSwarm, { what, why: manager.error ?? "" })], observed: "lost" };
+    const why = manager.error ?? "";
+    return { findings: [finding(quorumCode(why, checked), theSwarm, { what, why })], observed: "lost" };
   }
   const { managers, reachable, spare } = quorumOf(swarm.nodes);
   return {

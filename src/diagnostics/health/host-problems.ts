@@ -177,6 +177,8 @@ function memoryProblems({ registry, clock }: EngineContext): HostProblem[] {
     if (!run?.oomKills || clock.steady() - run.oomKills.lastAt > OOM_KILL_LISTED_MS) return [];
     const { Memory: limit } = record.hostConfig;
     const facts = `${limit > 0 ? `limit ${formatSize(limit)}` : "no limit"}, kills since its start: ${run.oomKills.count}`;
-    return problem("container-memory", { what: `a process in ${name} was killed: out of memory (${facts})` });
+    return problem(limit > 0 ? "container-memory" : "host-memory", {
+      what: `a process in ${name} was killed: out of memory (${facts})`,
+    });
   });
 }

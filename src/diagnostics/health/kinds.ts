@@ -9,6 +9,8 @@ import type { CheckName, HostProblem } from "./types.ts";
 const DAEMON_LOG = "`journalctl -u skeind`";
 const GOSSIP_PORT = "Allow TCP and UDP port 7946 between all nodes.";
 const FIREWALLS = "in the hosts' firewalls and in any firewall or security group between them";
+const NODE_MEMORY =
+  "The host ran out of memory. Find what uses it with `docker stats` there, and fix that or give it a memory limit. Otherwise add memory, or move services to another node.";
 const START_NODE = `Start it and see ${DAEMON_LOG} there; it must reach the managers on TCP port 2377.` as const;
 const REJOIN = "run the command from `docker swarm join-token` on it again, without leaving,";
 const TASKS = "`docker service ps --no-trunc {name}`";
@@ -142,6 +144,7 @@ export const trackedKinds = {
   "service-resources": kind("services", "bad", "Lower the service's reservations, or add a node."),
   "service-placement": kind("services", "bad", "Change the service's placement, or add a node that fits it."),
   "service-memory": kind("services", "bad", "Raise the limit: `docker service update --limit-memory SIZE {name}`."),
+  "service-host-memory": kind("services", "bad", NODE_MEMORY),
   "service-rerun": kind(
     "services",
     "bad",
@@ -221,6 +224,7 @@ export const trackedKinds = {
   "kernel-outdated": kind("kernel", "bad", kernelRemedies.kernel),
   "nftables-outdated": kind("kernel", "bad", kernelRemedies.library),
   "conntrack-full": kind("host", "bad", "Raise the limit: `sysctl -w net.netfilter.nf_conntrack_max={limit}`."),
+  "host-memory": kind("host", "warn", NODE_MEMORY),
   "container-memory": kind(
     "host",
     "warn",
@@ -329,6 +333,16 @@ export const doctorKinds = {
     "quorum",
     "bad",
     "Start or reconnect more than half of the managers. If they are permanently lost, run `docker swarm init --force-new-cluster` here, which removes them and discards the changes that this manager has not received.",
+  ),
+  "store-disk-full": kind(
+    "quorum",
+    "bad",
+    "Free up space on that manager's disk, or enlarge it. The manager then recovers by itself.",
+  ),
+  "store-unusable": kind(
+    "quorum",
+    "bad",
+    `Follow the message, and see ${DAEMON_LOG} on this manager. The manual's page on recovery has the steps for damaged data.`,
   ),
   "manager-port-closed": kind("manager-port", "bad", `Allow {port} {ends}, ${FIREWALLS}. Check that the daemons run.`),
   "manager-session": kind(

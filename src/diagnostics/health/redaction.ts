@@ -19,7 +19,7 @@ export const safeChecks = new Set<unknown>([
   "packages",
 ] satisfies CheckName[]);
 const safeCodes =
-  /^(?:node-(?:down|inactive)|manager-unreachable|managers-even|conntrack-full|container-memory|vxlan-\w+|policy-unenforced|alert-undelivered)$/;
+  /^(?:node-(?:down|inactive)|manager-unreachable|managers-even|conntrack-full|container-memory|host-memory|vxlan-\w+|policy-unenforced|alert-undelivered)$/;
 
 /** Whether a problem's description is safe. Its reason may still quote a task's error. */
 export const hasSafeDescription = ({ kind, code }: { kind?: unknown; code?: unknown }): boolean =>

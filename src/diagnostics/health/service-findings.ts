@@ -40,6 +40,7 @@ function serviceCode(service: ServiceState, why: string, isShort: boolean) {
   if (verdict.cause === "stopped" && why.includes("exited with status 0")) return "service-exited";
   if (why.includes("insufficient resources")) return "service-resources";
   if (why.startsWith("no suitable node")) return "service-placement";
+  if (/^task: [^;]*out of memory \(the task has no limit/.test(why)) return "service-host-memory";
   return /^task: [^;]*out of memory/.test(why) ? "service-memory" : "service-tasks";
 }
 

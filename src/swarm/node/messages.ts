@@ -120,3 +120,5 @@ export const cannotEncrypt = (obstacle: string) =>
     "invalid",
     `the new swarm would encrypt its networks with WireGuard, but ${obstacle}. To create it without encryption, set "${ENCRYPTION_SETTING}": "none" in /etc/skein/skeind.json and restart skeind`,
   );
+
+export const STORE_UNUSABLE = "This manager cannot use the swarm's store";

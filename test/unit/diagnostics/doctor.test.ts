@@ -226,6 +226,21 @@ for (const [change, ...expected] of cases) {
   });
 }
 
+test("a new cluster is advised only if this manager's own store works", () => {
+  const advice = (error: string, free = 2 ** 33) => {
+    const rest = { scope: "node", swarm: undefined, manager: { error, warnings: [] } } as const;
+    const { findings } = report({ rest, a: { disks: [{ path: "/data", free, total: 2 ** 40 }] } });
+    return findings.flatMap(({ check, remedy }) => (check === "quorum" ? remedy : [])).join();
+  };
+  assert.match(advice("no leader"), /force-new-cluster/);
+  assert.match(advice("no leader", 0), /^Free up space/);
+  assert.match(advice("no leader. Cause: manager b: etcd exits: no space left on device"), /^Free up space/);
+  assert.match(
+    advice("This manager cannot use the swarm's store: etcd exits: permission denied"),
+    /^Follow the message/,
+  );
+});
+
 test("these are not findings", () => {
   const slow = {
     subject: { kind: "node", about: "b", name: "b" } as const,

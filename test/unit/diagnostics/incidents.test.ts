@@ -11,6 +11,8 @@ import { createLogger } from "../../../src/base/log.ts";
 import { serviceSubject } from "../../../src/base/policy/verdict.ts";
 import { withoutServiceLookups } from "../../../src/diagnostics/flows/service-lookups.ts";
 import { distinctFindings } from "../../../src/diagnostics/health/findings.ts";
+import { serviceFinding } from "../../../src/diagnostics/health/service-findings.ts";
+import { failureReason } from "../../../src/engine/swarm/failure-reason.ts";
 import { serviceStates, swarmFindings } from "../../../src/diagnostics/health/swarm-findings.ts";
 import { countServices } from "../../../src/diagnostics/rows/degraded.ts";
 import { taskImage } from "../../../src/diagnostics/rows/image-name.ts";
@@ -225,4 +227,17 @@ test("an automatic rollback logs that it skips a release that ran on a volume", 
   }
   await world.run(10_000);
   assert.match(world.logged.join("\n"), /"rollback skips a release" service=db .*volume data/);
+});
+
+test("only a task that has a memory limit is advised to raise it", async (t) => {
+  const world = await swarm(t);
+  await world.deploy("web", 1, container({ image: "broken" }));
+  await world.run(60_000);
+  const [state = assert.fail()] = world.states();
+  const remedy = (memoryLimit: bigint) => {
+    const why = failureReason({ code: 137, cause: "", memoryLimit, secrets: [] });
+    return serviceFinding({ ...state, why, verdict: { ...state.verdict, reason: why } })?.remedy ?? "";
+  };
+  assert.match(remedy(2n ** 26n), /^Raise the limit/);
+  assert.match(remedy(0n), /^The host ran out of memory/);
 });

@@ -10,7 +10,7 @@ test("a killed child gives the flag, one event for each kill, and a finding whil
   await containers.start("web");
   const container = context.registry.get("web");
   const process = host.runtime.processes.get(container.id) ?? assert.fail("no process");
-  const findings = async () => (await host.diagnostics.findings()).filter(({ code }) => code === "container-memory");
+  const findings = async () => (await host.diagnostics.findings()).filter(({ code }) => code === "host-memory");
   assert.deepEqual(await findings(), []);
 
   const eventsBefore = context.counters.events;

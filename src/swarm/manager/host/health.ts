@@ -5,6 +5,7 @@
 import { type SkeinError, unavailable } from "../../../base/errors.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { Clock } from "../../../base/time/clock.ts";
+import { STORE_UNUSABLE } from "../../node/messages.ts";
 import { noLeader, noLeaderNow } from "../leadership/errors.ts";
 import { PeerFaults, STORE_SERVICE } from "../leadership/store-health.ts";
 import type { ManagerState } from "../manager-state.ts";
@@ -57,7 +58,7 @@ export class ManagerHealth {
     const { state } = this.#dependencies;
     const fault = this.#fault;
     if (fault === undefined) return undefined;
-    return unavailable(state.isOutdated ? fault : `This manager cannot use the swarm's store: ${fault}`);
+    return unavailable(state.isOutdated ? fault : `${STORE_UNUSABLE}: ${fault}`);
   }
 
   refusal(): SkeinError | undefined {
