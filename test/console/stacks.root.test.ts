@@ -207,8 +207,8 @@ test("a preview lists what would be created, with the CLI's warnings, and change
     "backend",
     "shop_default",
     "shop_front",
-    "shop_password",
     "shop_conf",
+    "shop_password",
   ]);
   assert.match(found.warnings.join("\n"), /Ignoring unsupported options: build/);
   assert.doesNotMatch(JSON.stringify(found), new RegExp(`hunter2|${encoded({ a: "hunter2" }).a}`));
