@@ -5,7 +5,7 @@ import { restoreTimeOf } from "../fakes/disk.ts";
 import type { SimContainer } from "../fakes/machine.ts";
 import { nameOf } from "./declarations.ts";
 import { type Invariant, isDown, isWanted, type Observer, stateOf, taskName } from "./observer.ts";
-import { mountSourcesOf } from "./specs.ts";
+import { meetsConstraints, mountSourcesOf } from "./specs.ts";
 
 /** What a slot has written. A move keeps the content's identity; a restore and a clone have their own. */
 interface Written {
@@ -91,6 +91,10 @@ export const noWriteIsLost: Invariant = (swarm, fail) => {
     if (!written || !definition.stay || volumeOf(container) !== written.volume) return;
     const since = Math.min(swarm.timesOf(written.task).created, swarm.timesOf(task).created);
     if (wasGivenUp(task, since) || isEvidenceMissing()) return;
+    // The user had turned the pin off until the service was removed, and the new one's constraints exclude that node.
+    const last = swarm.services.since(written.task.serviceId, 0).findLast((service) => service !== undefined);
+    const wasUnpinned = written.task.serviceId !== task.serviceId && last && !swarm.intentOf(last).definition.stay;
+    if (wasUnpinned && !meetsConstraints(task.spec, swarm.view.get("node", written.task.nodeId))) return;
     const { machine, disk } = cluster.host(container.host);
     const content = machine.volumes.get(written.volume);
     const what = `${taskName(task)} starts on ${container.host}`;
