@@ -5,6 +5,7 @@ import { type ContainerSpec, type ServiceSpec, ServiceSpecSchema } from "#proto/
 import { PlacementSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { splitDomain } from "../../base/image-reference.ts";
 import type { LabelName } from "../../base/labels/table.ts";
+import { domainsOf, PASSWORD_LABEL } from "../../base/net/https-labels.ts";
 import { stays } from "../manager/data/pins/pinned.ts";
 import { containerOf } from "../specs/image-pin.ts";
 import { AFTER_LABEL, prerequisitesOf } from "../specs/start-order.ts";
@@ -60,6 +61,9 @@ export function restoredSpec(service: Service, present: ServiceSpec, saved: Serv
   spec.mode = present.mode;
   spec.task.forceUpdate = present.task?.forceUpdate ?? 0n;
   restoreImage(container, presentContainer);
+  // A site must not become public again. The password's secret is not part of a release either.
+  const password = present.annotations?.labels[PASSWORD_LABEL];
+  if (password && domainsOf(spec.annotations.labels).length > 0) spec.annotations.labels[PASSWORD_LABEL] = password;
   if (stays(service)) {
     container.mounts = presentContainer.mounts;
     const constraints = present.task?.placement?.constraints ?? [];

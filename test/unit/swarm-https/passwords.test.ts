@@ -2,11 +2,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
+import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { proxyProblems } from "../../../src/cli/deploy/domains.ts";
 import { httpsWarnings } from "../../../src/swarm/https/warnings.ts";
 import { withCarriedSettings } from "../../../src/swarm/manager/orchestrator/rollouts/carried-settings.ts";
+import { restoredSpec } from "../../../src/swarm/releases/restored-spec.ts";
 import { hashes } from "../../support/https/passwords.ts";
 import { httpsWorld, MINUTE_MS } from "./world.ts";
 
@@ -70,4 +72,13 @@ test("a site with a password warns of a published port that bypasses it", async 
   assert.deepEqual(httpsWarnings(shop, world.control), [
     "port 3000 of shop is also published, and needs no password there",
   ]);
+});
+
+test("a rollback to a release without the password leaves the site closed", () => {
+  const spec = (image: string, labels: Record<string, string>) =>
+    create(ServiceSpecSchema, { annotations: { labels }, task: { runtime: { case: "container", value: { image } } } });
+  const site = { [DOMAINS]: "a.test" };
+  const present = spec("app:2", { ...site, ...password });
+  const restored = restoredSpec(create(ServiceSchema, { spec: present }), present, spec("app:1", site));
+  assert.deepEqual(restored, spec("app:1", { ...site, ...password }));
 });
