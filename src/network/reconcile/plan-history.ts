@@ -12,6 +12,7 @@ export class PlanHistory {
    * resync ("recent"), or before that resync ("earlier").
    */
   #tableChanges: "none" | "recent" | "earlier" = "none";
+  #isAltered = false;
 
   /** The plan that the whole namespace is believed to match. Only incremental updates need it. */
   get settled(): NamespacePlan | undefined {
@@ -21,6 +22,16 @@ export class PlanHistory {
   /** The last applied plan, regardless of later external changes. */
   get applied(): NamespacePlan | undefined {
     return this.#applied;
+  }
+
+  /** The plan from which a difference is drift. Undefined from `alter` until the next plan has been applied. */
+  get expected(): NamespacePlan | undefined {
+    return this.#isAltered ? undefined : this.#applied;
+  }
+
+  /** Records that the daemon has changed a link itself, outside of any plan. */
+  alter(): void {
+    this.#isAltered = true;
   }
 
   /**
@@ -54,6 +65,7 @@ export class PlanHistory {
   ): () => void {
     const settled = this.#settled;
     const proven = this.#proven;
+    const wasAltered = this.#isAltered;
     const { hasSteps, isTablesOnly, isIncremental } = change;
     this.#settled = undefined;
     if (hasSteps) this.doubt();
@@ -63,6 +75,7 @@ export class PlanHistory {
         this.#tableChanges = "recent";
       }
       this.#applied = isTablesOnly && this.#applied ? { ...this.#applied, tables: plan.tables } : plan;
+      if (wasAltered && !isTablesOnly) this.#isAltered = false;
       if (isIncremental) this.#settled = isTablesOnly ? settled : plan;
     };
   }

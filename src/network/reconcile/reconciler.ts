@@ -137,8 +137,8 @@ export class Reconciler {
     const staying = leaving ? actual.links.filter((link) => !leaving.has(link.name)) : actual.links;
     const found = { ...actual, links: staying, brokenPairs: new Set([...actual.brokenPairs, ...again]) };
     const steps = stepsToTake(diff({ ...desired, ...entries?.came }, found), desired, open.plans.applied, found);
-    if (drifted && open.plans.applied && steps.length > 0)
-      drifted(open.key, driftAmong(steps, { ...open.plans.applied, ...entries?.gone }, found));
+    if (drifted && open.plans.expected && steps.length > 0)
+      drifted(open.key, driftAmong(steps, { ...open.plans.expected, ...entries?.gone }, found));
     // Update the cache before applying the steps, so that concurrent external changes invalidate it.
     open.entries = entriesAfter(desired, actual.links, steps);
     this.#broken.delete(open.key);

@@ -332,11 +332,12 @@ export class Sandboxes {
       network.spec.driver === "bridge"
     )
       return;
-    const { rtnl } = this.#core.namespaces.get(sandboxKey(sandbox.id));
+    const { rtnl, plans } = this.#core.namespaces.get(sandboxKey(sandbox.id));
     const link = rtnl.link(gateway.ifName);
     if (!link) return;
     const freed = gateway.ifName;
     const last = endpoint.ifName;
+    plans.alter();
     // Kernels before 6.2 can rename only links that are down. The following reconciliation restores the routes.
     rtnl.setLink(link.index, { up: false });
     rtnl.setLink(link.index, { name: last });

@@ -51,6 +51,12 @@ const special: Record<string, (args: unknown[]) => unknown> = {
     Promise.all(
       (calls as [string, ...unknown[]][]).map(([method, ...args]) => called(method, args).then(() => "", messageOf)),
     ),
+  /** Makes a call while resyncs run, and starts it this many promise callbacks after the first. */
+  duringResyncs: async ([delay, method, ...args]) => {
+    const resyncs = Promise.all([controller.reconcile(), controller.reconcile()]);
+    for (let turn = 0; turn < Number(delay); turn++) await undefined;
+    await Promise.all([called(String(method), args), resyncs]);
+  },
   /** Returns after the timers that are due within this time, however late they fire. */
   runTimers: ([ms]) => hold("timers fire in order", Number(ms)),
   drift: () => drift.splice(0),

@@ -112,6 +112,20 @@ test("lifecycle edge cases", async (t) => {
     await h1.call("removeSandbox", id("c"));
   });
 
+  await t.test("renaming the gateway interface is not drift, whenever a resync sees it", async () => {
+    const dns = { servers: [], search: [], options: [] };
+    const request = { id: id("c"), mode: "private", hostname: "c", domainname: "", dns, extraHosts: [], ports: [] };
+    await h1.call("drift");
+    for (let delay = 0; delay < 200; delay += 10) {
+      await h1.call("createSandbox", request);
+      await h1.call("connect", id("c"), { networkId: net1.id, name: "c-c", aliases: [], ipv4: "10.0.1.13" });
+      const second = { networkId: inner.id, name: "c-c", aliases: [], ipv4: "10.0.2.13" };
+      await h1.call("duringResyncs", delay, "connect", id("c"), second);
+      await h1.call("removeSandbox", id("c"));
+    }
+    assert.deepEqual(await h1.call("drift"), []);
+  });
+
   for (const [title, name, request, address] of [
     // This case comes first, because a service enables conntrack permanently.
     ["connections to a removed container are closed immediately", "e", { ipv4: "10.0.1.21" }, "10.0.1.21"],
