@@ -46,7 +46,7 @@ const enumName = (names: Record<string, string | number>, value: number | undefi
 function fieldsOf({ spec }: Service): Record<string, unknown> {
   const { annotations, task, mode, update, rollback, ...rest } = spec ?? {};
   const { runtime, forceUpdate, restart, ...ofTask } = task ?? {};
-  const { image, pullOptions, labels, ...ofContainer } =
+  const { image, imagePin, registryImage, pullOptions, labels, ...ofContainer } =
     runtime?.case === "container" ? runtime.value : ({} as Partial<ContainerSpec>);
   return {
     ...rest,
