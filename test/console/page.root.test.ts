@@ -356,10 +356,11 @@ test("a terminal in a container of another node survives a reload, and closing i
       ?.sort()
       .join();
   await page.locator("iframe").click();
-  await page.keyboard.type("nohup sleep 7771 >/dev/null & sleep 7772 & sleep 7773\n");
+  // The image has no nohup, which does the same.
+  await page.keyboard.type("(trap '' HUP; exec sleep 7771) & sleep 7772 & sleep 7773\n");
   await eventually("all three run", async () => (await sleeps()) === "7771,7772,7773");
   await page.getByRole("button", { name: /^Close talker/ }).click();
-  await eventually("only the one with nohup is left", async () => (await sleeps()) === "7771");
+  await eventually("only the one that ignores SIGHUP is left", async () => (await sleeps()) === "7771");
   assert.doesNotMatch(await lab.ok("manager", "top", "talker.1"), /\s(?:ba)?sh\s*$/m, "the shell has ended");
   await page.goto(at(changing, "/events"));
   await page.getByText("container talker.1 terminal by").first().waitFor();
