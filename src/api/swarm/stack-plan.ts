@@ -3,6 +3,7 @@ import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { invalid, messageOf, withoutRpcPrefix } from "../../base/errors.ts";
 import { anything, bool, type Decoded, list, str, struct } from "../../base/go-json.ts";
+import { passwordsFirst } from "../../base/stacks/password-order.ts";
 import { withContentIds } from "../../base/stacks/specs.ts";
 import type { PlannedService, RehearsedDeploy } from "../../base/stacks/types.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
@@ -43,7 +44,7 @@ export async function rehearseSpecs(api: SwarmApi, draft: ControlApi, specs: rea
   const problems = new Map<string, string>();
   for (let accepted = -1; accepted < previews.size; ) {
     accepted = previews.size;
-    for (const spec of specs) {
+    for (const spec of passwordsFirst(specs, ({ annotations }) => annotations?.labels)) {
       const name = spec.annotations?.name ?? "";
       if (previews.has(name)) continue;
       const stored = draft.named("service", name);

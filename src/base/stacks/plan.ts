@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { EngineAddress } from "../engine-client.ts";
 import { invalid } from "../errors.ts";
 import type { CliHandler } from "./endpoint.ts";
+import { removalOrder } from "./password-order.ts";
 import { type Recording, recorder } from "./recorder.ts";
 import { callStack, loadStack, type RunningStack } from "./running.ts";
 import { comparableSpec, differingPaths, fingerprintOf, listAt } from "./specs.ts";
@@ -14,7 +15,7 @@ import type { RehearsedDeploy, StackComparison } from "./types.ts";
 export interface RecordedStack {
   readonly running: RunningStack;
   readonly recording: Recording;
-  /** The services to remove first. */
+  /** The services to remove. */
   readonly removed: readonly string[];
   /** What the CLI printed about the file. */
   readonly warnings: readonly string[];
@@ -44,9 +45,9 @@ export async function recordStack(
 
 /** Throws if the managers would refuse any request, or if a service would get replicas that cannot start. */
 export async function planStack<Plan>(target: EngineAddress, recorded: RecordedStack): Promise<StackPlan<Plan>> {
-  const { running, recording, removed, warnings } = recorded;
+  const { running, recording, warnings } = recorded;
   const body = {
-    removed,
+    removed: removalOrder(recorded).first,
     networks: recording.networks.map(({ spec }) => spec),
     contents: recording.contents,
     services: recording.services.map(({ spec, failedLookup }) => ({ spec, wasLookedUp: failedLookup !== undefined })),

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { call, type EngineAddress } from "../engine-client.ts";
 import { conflict } from "../errors.ts";
 import { anything, int, list, str, struct } from "../go-json.ts";
+import { removalOrder } from "./password-order.ts";
 import type { StackPlan } from "./plan.ts";
 import type { RecordedContent } from "./recorder.ts";
 import { withContentIds } from "./specs.ts";
@@ -26,12 +27,13 @@ export interface ReplayOptions {
 
 /** Returns the managers' warnings. */
 export async function replayPlan(target: EngineAddress, plan: StackPlan, options: ReplayOptions): Promise<string[]> {
-  const { recording, running, removed, order } = plan;
+  const { recording, running, order } = plan;
+  const removed = removalOrder(plan);
   const send = (method: string, path: string, body?: unknown, registryAuth?: string) => {
     options.signal?.throwIfAborted();
     return call(target, { method, path: recording.prefix + path, body, registryAuth });
   };
-  for (const name of removed) await send("DELETE", `/services/${name}`);
+  for (const name of removed.first) await send("DELETE", `/services/${name}`);
   for (const { spec } of recording.networks) await send("POST", "/networks/create", spec);
 
   const ids = new Map<string, string>();
@@ -60,5 +62,6 @@ export async function replayPlan(target: EngineAddress, plan: StackPlan, options
     );
     warnings.push(...writeResponse(response, "").Warnings);
   }
+  for (const name of removed.last) await send("DELETE", `/services/${name}`);
   return warnings;
 }

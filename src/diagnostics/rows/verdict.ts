@@ -199,7 +199,7 @@ function proof({ service, time, done }: Rollout): Judgement {
   if (running.some((task) => ageMs(task) < completionWindowMs(task))) {
     return running.some(({ oneShot }) => oneShot)
       ? pending("completing")
-      : pending("proving", "it has no health check or port, and its restart condition suits a one-shot");
+      : pending("proving", "it has no health check or published port, and its restart condition suits a one-shot");
   }
   const periodMs = trialMs(service);
   const hasPassed = storedRollout(service)?.passed ?? running.some((task) => ageMs(task) >= periodMs);

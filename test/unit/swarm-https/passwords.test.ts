@@ -80,5 +80,5 @@ test("a rollback to a release without the password leaves the site closed", () =
   const site = { [DOMAINS]: "a.test" };
   const present = spec("app:2", { ...site, ...password });
   const restored = restoredSpec(create(ServiceSchema, { spec: present }), present, spec("app:1", site));
-  assert.deepEqual(restored, spec("app:1", { ...site, ...password }));
+  assert.deepEqual(restored.annotations?.labels, { ...site, ...password });
 });

@@ -4,6 +4,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { NetworkSpecSchema, SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { listenUnix } from "../../../src/api/http/listen.ts";
 import { Router } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
@@ -16,7 +18,10 @@ import { callStack, listReleases, loadStack, previewRollback } from "../../../sr
 import { type RollbackChoice, releaseResultText } from "../../../src/base/stacks/types.ts";
 import { taskImage } from "../../../src/diagnostics/rows/image-name.ts";
 import { usesOf } from "../../../src/engine/swarm/images/uses.ts";
+import { proxyNetworkSpec } from "../../../src/swarm/https/proxy-spec.ts";
+import { domainClaims } from "../../../src/swarm/https/sites.ts";
 import { retainedSpecs } from "../../../src/swarm/releases/records.ts";
+import { hashes } from "../../support/https/passwords.ts";
 import { containerOf, swarmOf } from "./support/changes.ts";
 
 const stackLabel = { "com.docker.stack.namespace": "shop" };
@@ -31,17 +36,19 @@ interface Definition {
   readonly env?: string;
   readonly usesSecret?: boolean;
   readonly labels?: object;
+  readonly networks?: readonly string[];
 }
 type Definitions = Record<string, Definition>;
 
 function specOf(key: string, definition: Definition, secretId: string) {
-  const { image, replicas = 1, isJob, volume, port, env, usesSecret, labels } = definition;
+  const { image, replicas = 1, isJob, volume, port, env, usesSecret, labels, networks = [] } = definition;
   return {
     Name: `shop_${key}`,
     Labels: { ...stackLabel, ...labels },
     Mode: isJob ? { ReplicatedJob: {} } : { Replicated: { Replicas: replicas } },
     EndpointSpec: { Ports: port ? [{ TargetPort: 80, PublishedPort: port, PublishMode: "ingress" }] : [] },
     TaskTemplate: {
+      Networks: networks.map((Target) => ({ Target })),
       ...(isJob && { RestartPolicy: { Condition: "none" } }),
       ContainerSpec: {
         Image: image,
@@ -83,16 +90,22 @@ async function swarm(t: TestContext) {
   });
 
   /** Sends the requests of `docker stack deploy` in its order. */
-  const plan = async (services: Definitions, secret = "") => {
-    const recorded = await recordStack(target, await loadStack(target, "shop"), async (engine) => {
-      const send = (method: "GET" | "POST", path: string, body?: unknown) => engine({ method, path, url: path, body });
-      if (secret) await send("POST", "/secrets/create", { Name: "shop_key", Labels: stackLabel, Data: btoa(secret) });
-      const listed: { ID: string; Spec: { Name: string } }[] = JSON.parse((await send("GET", "/secrets")).body);
-      const id = listed.find(({ Spec }) => Spec.Name === "shop_key")?.ID ?? "";
-      for (const [key, definition] of Object.entries(services))
-        await send("POST", "/services/create", specOf(key, definition, id));
-      return [];
-    });
+  const plan = async (services: Definitions, secret = "", removed: string[] = []) => {
+    const recorded = await recordStack(
+      target,
+      await loadStack(target, "shop"),
+      async (engine) => {
+        const send = (method: "GET" | "POST", path: string, body?: unknown) =>
+          engine({ method, path, url: path, body });
+        if (secret) await send("POST", "/secrets/create", { Name: "shop_key", Labels: stackLabel, Data: btoa(secret) });
+        const listed: { ID: string; Spec: { Name: string } }[] = JSON.parse((await send("GET", "/secrets")).body);
+        const id = listed.find(({ Spec }) => Spec.Name === "shop_key")?.ID ?? "";
+        for (const [key, definition] of Object.entries(services))
+          await send("POST", "/services/create", specOf(key, definition, id));
+        return [];
+      },
+      removed,
+    );
     return await planStack(target, recorded);
   };
   const named = (key: string) => control.named("service", `shop_${key}`) ?? assert.fail(`no service ${key}`);
@@ -309,4 +322,34 @@ test("ten releases and the last good one keep their secrets and images, until th
 
   await control.removeService(world.named("web").id);
   assert.deepEqual(control.internalSecrets(""), []);
+});
+
+test("a path that relies on a sibling's password is open neither in a first deploy nor in a rename", async (t) => {
+  const world = await swarm(t);
+  const { control } = world;
+  await control.createNetwork(proxyNetworkSpec(undefined));
+  await control.createNetwork(create(NetworkSpecSchema, { annotations: { name: "own" } }));
+  const data = Buffer.from(`ann:${hashes.costliest}\n`);
+  await control.createSecret(create(SecretSpecSchema, { annotations: { name: "users" }, data }));
+  const site = (domains: string, password?: string) => ({
+    image: "app:1",
+    networks: ["own", "skein-https"],
+    labels: { "skein.https.3000.domains": domains, ...(password && { "skein.https.password": password }) },
+  });
+  const passwords = new Set<string | undefined>();
+  world.store.onCommit(() => {
+    for (const { domain, routes } of domainClaims(control))
+      if (domain === "admin.test")
+        passwords.add(
+          routes.map(({ service }) => service.spec?.annotations?.labels["skein.https.password"]).find(Boolean),
+        );
+  });
+  const api = site("admin.test/api,blog.test");
+  await world.release({ api, web: site("admin.test", "users") });
+  await assert.rejects(
+    world.plan({ api, front: site("admin.test", "user") }, "", ["shop_web"]),
+    /secret user does not/,
+  );
+  await replayPlan(world.target, await world.plan({ api, front: site("admin.test", "users") }, "", ["shop_web"]), {});
+  assert.deepEqual([[...passwords], control.named("service", "shop_web")], [["users"], undefined]);
 });
