@@ -87,7 +87,9 @@ export class TaskRunner {
   /** Applies a new version of the task from the managers. The local status remains authoritative. */
   update(task: Task): void {
     // These lists interrupt no step.
-    this.#task = { ...this.#task, awaitedPorts: task.awaitedPorts, successorPorts: task.successorPorts };
+    const { awaitedPorts, successorPorts } = task;
+    if (!isDeepStrictEqual([awaitedPorts, successorPorts], [this.#task.awaitedPorts, this.#task.successorPorts]))
+      this.#task = { ...this.#task, awaitedPorts, successorPorts };
     this.#reportClosedPorts();
     const mine = this.#task;
     if (task.desiredState < mine.desiredState) {
