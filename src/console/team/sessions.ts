@@ -60,7 +60,8 @@ export class SessionStore implements Disposable {
 
   find(key: string): Omit<SignedInUser, "from"> | undefined {
     const session = this.#sessions.get(hashOf(key));
-    if (!session) return undefined;
+    // The timer may be late.
+    if (!session || this.#leftMs(session) <= 0) return undefined;
     const { id, role, end } = session.grant;
     const noteActivity = () => {
       session.used = this.#clock.steady();
@@ -91,9 +92,13 @@ export class SessionStore implements Disposable {
     session?.grant.end.abort();
   }
 
+  #leftMs({ used, began }: Session): number {
+    return Math.min(used + this.#idleMs, began + MAX_LIFETIME_MS) - this.#clock.steady();
+  }
+
   /** Ends the session if its time is up, and otherwise checks again when it may be. */
   #expire(hash: string, session: Session): void {
-    const left = Math.min(session.used + this.#idleMs, session.began + MAX_LIFETIME_MS) - this.#clock.steady();
+    const left = this.#leftMs(session);
     if (left <= 0) this.#end(hash);
     else session.cancelTimer = this.#clock.after(left, () => this.#expire(hash, session));
   }
