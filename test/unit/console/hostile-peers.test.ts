@@ -116,7 +116,7 @@ test("clients cannot take all tunnels to a node", async () => {
   const route = planRoutes({ node: () => ({ control: () => control }) } as never).find(({ pattern }) =>
     pattern.endsWith("/connect"),
   );
-  const open = async (id: string) => route?.handle({ params: { id } } as never);
+  const open = async (id: string) => route?.handle({ params: { id }, headers: { upgrade: "tcp" } } as never);
   await open("other");
   const results = await Promise.allSettled(Array.from({ length: 64 }, () => open("worker")));
   assert.equal(results.filter(({ status }) => status === "fulfilled").length, 48);

@@ -130,6 +130,7 @@ export class ImageSwarm implements Disposable {
     tasks: () => this.tasks,
     incomingTasks: () => [],
     services: () => this.services,
+    internalSecrets: () => [],
     nodes: () => this.nodes,
     node: (id: string) => this.nodes.find((node) => node.id === id),
     connect: async (id: string) => {
