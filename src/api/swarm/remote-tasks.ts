@@ -7,7 +7,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isObject } from "../../base/collections/object.ts";
 import { hijackConnection } from "../../base/engine-client.ts";
-import { SkeinError, unavailable } from "../../base/errors.ts";
+import { notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { Engine } from "../../engine/types.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
@@ -162,6 +162,7 @@ export function withRemoteTasks(engine: Engine, routes: readonly ApiRoute[]): Ap
     // A service precedes a local container here, because a name such as `db` is also the prefix of an ID.
     const name = control?.named("service", given) ? `${given}.any` : given;
     const task = control && !isLocal(name) ? findTask(control, name) : undefined;
+    if (control && !task && !isLocal(name)) throw notFound(`no such service, task or container: ${given}`);
     if (!control || !task) return route.handle(request);
     const container = taskContainerName(task);
     const reply = await (isLocal(container)

@@ -50,7 +50,11 @@ export async function serveLogSubscriptions(options: LogPublisherOptions): Promi
       const abort = new AbortController();
       active.set(message.id, abort);
       publish(options, message, AbortSignal.any([signal, abort.signal]))
-        .catch((error) => log.warn("failed to publish logs", { subscription: message.id, error }))
+        .catch((error) => {
+          // The reader has left, as it always has when a followed subscription without lines is closed.
+          if (grpcCodeOf(error) === status.NOT_FOUND) return;
+          log.warn("failed to publish logs", { subscription: message.id, error });
+        })
         .finally(() => active.delete(message.id));
     }
     throw new GrpcError(status.ABORTED, "the manager closed the log subscription stream");

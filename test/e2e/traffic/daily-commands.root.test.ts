@@ -51,7 +51,7 @@ test("a service is stopped cleanly, runs a one-off on its data, starts again unc
 test("logs outlive their tasks on a node that has none left, until the service is removed", async () => {
   const lab = await useLab();
   await lab.swarm();
-  await using project = await LabProject.create(lab, "past", {});
+  await using project = await LabProject.create(lab, "past", { "compose.yaml": { services: {} } });
   const run = "sh -c 'echo version $V; exec sleep 999'";
   await project.shell(
     `docker service create -d --no-resolve-image --init --name past --constraint node.hostname==worker-1 -e V=1 busybox ${run}`,
