@@ -166,8 +166,11 @@ test("skein forward reaches a server on another node from its network address, a
   } finally {
     forward.kill();
   }
-  const events = await manager("events", "--since", since, "--until", "0s", "--filter", "event=task_forward");
-  assert.match(events, /node=worker-1, port=5432, task=staying\.1\./);
+  // The CLI rounds `--until` down to a second.
+  await eventually("docker events shows the connection", async () => {
+    const events = await manager("events", "--since", since, "--until", "0s", "--filter", "event=task_forward");
+    return /node=worker-1, port=5432, task=staying\.1\./.test(events);
+  });
 });
 
 for (const seconds of isLong ? [1, 3, 10] : [10]) {
