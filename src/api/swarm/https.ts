@@ -22,7 +22,7 @@ const optionsBody = struct({
   trustedProxies: optional(list(str)),
 });
 
-function managerOf(api: SwarmApi, signal: AbortSignal): HttpsManager {
+export function managerOf(api: SwarmApi, signal: AbortSignal): HttpsManager {
   const control = controlOf(api);
   return {
     control,

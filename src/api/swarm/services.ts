@@ -9,6 +9,7 @@ import { forbidden, invalid } from "../../base/errors.ts";
 import { randomName } from "../../engine/containers/config/names.ts";
 import { inheritCredentials } from "../../engine/swarm/images/credentials.ts";
 import type { Filters } from "../../engine/types.ts";
+import { updateWithPasswordFirst } from "../../swarm/https/password-first.ts";
 import { httpsWarnings } from "../../swarm/https/warnings.ts";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { contentChanges } from "../../swarm/manager/control/versions.ts";
@@ -32,6 +33,7 @@ import {
   swarmRoute,
   versionParameter,
 } from "./lookup.ts";
+import { managerOf } from "./https.ts";
 import { specForApiVersion } from "./versions.ts";
 import { blockedUpdateWarnings } from "./blocked-update.ts";
 import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
@@ -201,7 +203,10 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       ];
       if (service.stopped) warnings.push(`${nameOf(service)} gets no running task, because ${stoppedText}`);
       const before = { service, pins: control.pins() };
-      const updated = await control.updateService(service.id, version, spec, rollback === "previous");
+      const updated =
+        rollback === "previous"
+          ? await control.updateService(service.id, version, spec, true)
+          : await updateWithPasswordFirst(managerOf(api, request.signal), service, version, spec);
       warnings.push(...dataWarnings(before, updated, control), ...control.writerWarnings(service, updated));
       warnings.push(...(await otherVolumeWarnings(api, control, service, updated)));
       warnings.push(...httpsWarnings(updated, control, service));

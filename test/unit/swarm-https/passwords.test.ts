@@ -1,14 +1,18 @@
 /** A site's password outlasts a rollback that skips a release, and nothing claims it for a proxy that lacks it. */
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { proxyProblems } from "../../../src/cli/deploy/domains.ts";
+import { updateWithPasswordFirst } from "../../../src/swarm/https/password-first.ts";
 import { httpsWarnings } from "../../../src/swarm/https/warnings.ts";
 import { withCarriedSettings } from "../../../src/swarm/manager/orchestrator/rollouts/carried-settings.ts";
+import { rolledBack } from "../../../src/swarm/manager/orchestrator/rollouts/rollback-target.ts";
 import { restoredSpec } from "../../../src/swarm/releases/restored-spec.ts";
+import { versionOf } from "../../../src/swarm/store/objects.ts";
+import { taskImage } from "../../../src/diagnostics/rows/image-name.ts";
 import { hashes } from "../../support/https/passwords.ts";
 import { httpsWorld, MINUTE_MS } from "./world.ts";
 
@@ -81,4 +85,47 @@ test("a rollback to a release without the password leaves the site closed", () =
   const present = spec("app:2", { ...site, ...password });
   const restored = restoredSpec(create(ServiceSchema, { spec: present }), present, spec("app:1", site));
   assert.deepEqual(restored.annotations?.labels, { ...site, ...password });
+});
+
+async function releaseWithPassword(t: TestContext, silentNode?: string) {
+  const world = await httpsWorld(t);
+  await world.enable();
+  await world.secret("users", `ann:${hashes.costliest}\n`);
+  const { id } = await world.site("shop", "a.example.com");
+  await world.run(MINUTE_MS);
+  const stored = () => world.control.service(id) ?? assert.fail();
+  /** Whether each proxy asked for the password, at each commit at which the private version had a task. */
+  const asked = new Set<boolean>();
+  world.store.onCommit(() => {
+    if (world.store.view.tasksOfService(id).some((task) => taskImage(task) === "private"))
+      for (const map of world.files("passwords.map")) asked.add(map !== "");
+  });
+  const spec = structuredClone(stored().spec ?? assert.fail());
+  Object.assign(spec.annotations?.labels ?? {}, password);
+  Object.assign(spec.task?.runtime.value ?? {}, { image: "private" });
+  if (silentNode) world.outside.silent.add(silentNode);
+  const outcome = updateWithPasswordFirst(world.manager, stored(), versionOf(stored()), spec).then(() => "", String);
+  await world.run(MINUTE_MS);
+  return { world, stored, asked, outcome: await outcome };
+}
+
+test("a version that comes with a password has no task while a proxy lacks it, also in its rollback", async (t) => {
+  const { world, stored, asked, outcome } = await releaseWithPassword(t);
+  assert.deepEqual([outcome, world.running(stored().id).map(taskImage)], ["", ["private"]]);
+  await world.update(stored(), () => {}, true);
+  await world.run(MINUTE_MS);
+  assert.deepEqual([[...asked], world.running(stored().id).map(taskImage)], [[true], ["app"]]);
+});
+
+test("that version is not released while a proxy does not confirm the password", async (t) => {
+  const { stored, asked, outcome } = await releaseWithPassword(t, "n2");
+  assert.match(outcome, /has its password, but a proxy has not confirmed it/);
+  assert.deepEqual([asked.size, stored().spec?.annotations?.labels["skein.https.password"]], [0, "users"]);
+});
+
+test("a rollback of the update that added a password keeps it", () => {
+  const spec = (labels: Record<string, string>) => create(ServiceSpecSchema, { annotations: { labels } });
+  const site = { [DOMAINS]: "a.test" };
+  const service = create(ServiceSchema, { spec: spec({ ...site, ...password }), previousSpec: spec(site) });
+  assert.deepEqual(rolledBack(service, "", 0).spec?.annotations?.labels, { ...site, ...password });
 });

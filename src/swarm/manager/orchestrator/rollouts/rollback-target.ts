@@ -7,6 +7,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type Service, SkippedVersionsSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateStatus_UpdateState, UpdateStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { withPasswordOf } from "../../../specs/site-password.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { storageName } from "../../../volumes/storage.ts";
 import { tasksKeptWithData } from "../../data/planning.ts";
@@ -58,7 +59,8 @@ export function rolledBack(service: Service, message: string, wall: number): Ser
   const staysPassed = last.passed && service.previousSpec && continuesRollout(service.spec, service.previousSpec);
   return {
     ...service,
-    spec: service.previousSpec,
+    // The tasks of the version with the password serve until they are replaced.
+    spec: service.previousSpec && withPasswordOf(service.spec, service.previousSpec),
     specVersion: service.previousSpecVersion,
     previousSpec: undefined,
     previousSpecVersion: undefined,
