@@ -39,7 +39,7 @@ export const expectedFailures: readonly ExpectedFailure[] = [
     invariant: "reportedSuccessIsTrue",
     message: /where it has not worked, while the store is slow/,
     scenario: {
-      seed: 17,
+      seed: 40,
       stack: { a: { replicas: 3, program: "crashes while starting" } },
       steps: [
         { fault: "slow store", seconds: 45, wait: 1 },
