@@ -2,6 +2,8 @@
 import type { Scenario } from "../support/operator.ts";
 
 const db = { node: "worker-1", volumes: ["data:/data"] };
+/** In a stack's first two minutes, services that differ in a variable count as one file. */
+const sameVariables = { ...db, environment: { SERVICE: "$DB" } };
 const slow = { environment: { STOP_SECONDS: "6" }, stop_grace_period: "1m" };
 const waits = {
   aspects: ["overlaps", "outages"],
@@ -34,10 +36,10 @@ export const data: readonly Scenario[] = [
   },
   {
     name: "a database is renamed without --prune, and the old file is deployed again",
-    given: (o) => o.stack({ db }),
+    given: (o) => o.stack({ db: sameVariables }),
     async when(o) {
-      await o.stack({ postgres: db });
-      await o.stack({ db }, "deploy --prune");
+      await o.stack({ postgres: sameVariables });
+      await o.stack({ db: sameVariables }, "deploy --prune");
     },
     wanted: { running: { db: "v1" }, data: { data: ["v1"] }, overlaps: [], stopped: {}, outages: [] },
     difference: {
@@ -76,8 +78,8 @@ export const data: readonly Scenario[] = [
         "deploy",
         { volumes: { data: {}, static: {} } },
       ),
-    when: (o) => o.run("TAG=v2 deploy"),
-    wanted: { running: { web: "v2", worker: "v2", reader: "v2" }, data: { data: ["v1 v1 v2 v2"] } },
+    when: (o) => o.run('docker service update -d --force "$STACK"_reader'),
+    wanted: { running: { web: "v1", worker: "v1", reader: "v1" }, data: { data: ["v1 v1"] } },
     difference: { aspects: ["data"], row: "spread, each node with its own volume", sometimes: true },
   },
   {
