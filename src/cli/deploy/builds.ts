@@ -75,7 +75,7 @@ export class ProjectBuilds implements AsyncDisposable {
     if (services.length === 0) return;
     const leaks = await this.#findLeaks(loaded, services);
     const { findings } = this.#outline;
-    // Only its build can tell whether a deployed service is unchanged.
+    // Only its build shows whether a deployed service is unchanged.
     for (const [{ existing, place }, leak] of leaks) if (!existing) findings.fail(`${place}.build`, leak);
     findings.throwProblems();
     await clients.require("Docker Buildx");

@@ -124,7 +124,7 @@ function iptablesCases(variant: string): InputCase[] {
       problem: /^the rule `-s 10.0.1.0.255.0.255.0 .* published port 5353\/tcp, /,
     },
     {
-      name: "a mark that the input chain sets locks out nobody, and is reported",
+      name: "a mark that the input chain sets locks out no client, and is reported",
       commands: rules(
         `-A INPUT -s ${friend} -p tcp -j MARK --set-mark 1`,
         `-A INPUT -s ${stranger} -p udp --dport ${PORT} -j DROP`,
@@ -222,7 +222,7 @@ const nftCases: InputCase[] = [
       chain late { type filter hook prerouting priority 0; ip saddr ${friend} jump { ct mark set 1; }; }
     }`),
   }).map(([place, marking]) => ({
-    name: `nftables: a mark from ${place} locks out nobody, and is reported`,
+    name: `nftables: a mark from ${place} locks out no client, and is reported`,
     commands: `${marking}\n${nft(`table ip filter { ${input("accept", `tcp dport ${PORT} ct mark != 1 drop`)}\n}`)}`,
     closed: [],
     differs: true,

@@ -1,6 +1,6 @@
 /**
  * A pinned slot can run on one node only, so it keeps its reservations and host ports there between two of its tasks.
- * Otherwise a task that was pending would take them for good. This module is pure.
+ * Otherwise a task that was pending would keep them. This module is pure.
  */
 import type { Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../status/names.ts";
