@@ -8,6 +8,7 @@
  */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
+import { flags } from "../support/flags.ts";
 import { hasKernelFeature } from "../../src/kernel/feature.ts";
 import { collections } from "../../src/lab/image/library.ts";
 import { runCommand } from "../../src/lab/process.ts";
@@ -245,7 +246,7 @@ describe("how it works inside", () => {
     // ESP takes 26 bytes, as in Docker.
     const mtu = hasKernelFeature("esp") ? 1424 : 1450;
     assert.match(inside, new RegExp(`eth0.* mtu ${mtu} `));
-    assert.match(inside, /eth1.* mtu 1[45]\d0 /);
+    assert.match(inside, flags.with.encryption ? /eth1.* mtu 1370 / : /eth1.* mtu 1[45]\d0 /);
     const net1 = await walk.sh("node1", "docker network ls --no-trunc --filter name=net1 --format '{{.ID}}'");
     const space = await walk.sh("node1", `cd /var/run/docker/netns && ls -d *-${net1.slice(0, 10)}`);
     const links = await walk.sh("node1", `nsenter --net=/var/run/docker/netns/${space} ip -d link`);
