@@ -1,6 +1,6 @@
 /** Hooks for the current user's permissions and for the address of published ports. */
 import { useLayoutEffect, useReducer } from "preact/hooks";
-import { type Role, roles } from "../src/console/roles.ts";
+import { type Role, roles } from "../src/console-server/roles.ts";
 import { type About, onAbout, useTopic } from "./subscriptions.ts";
 
 let about: About | undefined;

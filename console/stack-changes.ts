@@ -1,7 +1,7 @@
 /** Applies a stack's deploy or rollback, which may have to wait for its turn or be planned again. */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { holderText } from "../src/base/stacks/types.ts";
-import type { ApplyOutcome } from "../src/console/types.ts";
+import type { ApplyOutcome } from "../src/console-server/types.ts";
 import { apiRequest } from "./api.ts";
 
 const RETRY_MS = 2_000;

@@ -3,7 +3,7 @@
  * tab.
  */
 import { useLayoutEffect, useReducer } from "preact/hooks";
-import type { Role } from "../src/console/roles.ts";
+import type { Role } from "../src/console-server/roles.ts";
 import type { WatchLine, WatchRows } from "../src/diagnostics/watch/types.ts";
 import { useLoading } from "./loading.tsx";
 import { fetchWithRetry, pause } from "./retry.ts";

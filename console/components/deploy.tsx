@@ -1,7 +1,7 @@
 /** The dialog that deploys a Compose file. It shows the differences from the running stack before applying them. */
 import { useState } from "preact/hooks";
 import type { ComparedService } from "../../src/base/stacks/types.ts";
-import type { StackExport, UploadPreview } from "../../src/console/types.ts";
+import type { StackExport, UploadPreview } from "../../src/console-server/types.ts";
 import type { PlanView } from "../../src/diagnostics/inspect/types.ts";
 import { apiRequest } from "../api.ts";
 import { navigate, stackAt } from "../router.ts";

@@ -1,5 +1,5 @@
 /** Shows what differs between two specs of a service or node, field by field. */
-import type { ListedSecret } from "../../src/console/types.ts";
+import type { ListedSecret } from "../../src/console-server/types.ts";
 import { useApi } from "../api.ts";
 import { at, type FieldChange, put } from "../edits.ts";
 import { changesBetween, type ObjectNames } from "../spec-facts.ts";

@@ -1,6 +1,6 @@
 /** The old copies of volumes, and the dialogs that delete one or make it current again. */
 import { useEffect, useState } from "preact/hooks";
-import type { ListedOldCopies, ListedOldCopy } from "../../src/console/types.ts";
+import type { ListedOldCopies, ListedOldCopy } from "../../src/console-server/types.ts";
 import type { VolumeMoveView } from "../../src/swarm/volumes/move-views.ts";
 import { apiRequest, useApi } from "../api.ts";
 import { usePermission, useSwarmAdmin } from "../capabilities.ts";

@@ -1,5 +1,5 @@
 /** The button and dialog that remove a stack. The dialog lists what is removed, and asks for the stack's name. */
-import type { StackContents } from "../../src/console/types.ts";
+import type { StackContents } from "../../src/console-server/types.ts";
 import { apiRequest, ONCE, useApi } from "../api.ts";
 import { navigate } from "../router.ts";
 import { Action, Opener, RemovalBlockers } from "./action.tsx";

@@ -1,7 +1,7 @@
 /** The dialogs that create and edit a service, through a form or as JSON. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import type { ListedSecret } from "../../src/console/types.ts";
+import type { ListedSecret } from "../../src/console-server/types.ts";
 import { apiRequest, useApi } from "../api.ts";
 import { at, editsBetween, type FieldChange } from "../edits.ts";
 import { type Field, fields, specFrom } from "../form.ts";

@@ -1,7 +1,7 @@
 /** What the Volumes and Images pages share: both list what each node stores. */
 import type { ComponentChildren } from "preact";
 import { useReducer } from "preact/hooks";
-import type { AcrossNodes, NodeResult, ResourceUsers } from "../../src/console/types.ts";
+import type { AcrossNodes, NodeResult, ResourceUsers } from "../../src/console-server/types.ts";
 import { apiRequest, useApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { count, list, number } from "../format.ts";

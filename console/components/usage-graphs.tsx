@@ -1,6 +1,6 @@
 /** Graphs of the CPU and memory usage of nodes over the last hour, from the history that each node keeps. */
 import { useState } from "preact/hooks";
-import type { AcrossNodes } from "../../src/console/types.ts";
+import type { AcrossNodes } from "../../src/console-server/types.ts";
 import type { HostUsageHistory } from "../../src/diagnostics/watch/types.ts";
 import { useApi } from "../api.ts";
 import { ago, bytes, count } from "../format.ts";

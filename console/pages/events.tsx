@@ -3,7 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { StoredEvent } from "../../src/engine/event-types.ts";
 import { useApi } from "../api.ts";
 import { Reason } from "../components/common.tsx";
-import { changeOf } from "../../src/console/event-text.ts";
+import { changeOf } from "../../src/console-server/event-text.ts";
 import { folded, nameOf, withNames } from "../event-format.ts";
 import { choose, nodeAt, serviceAt, stackAt, useLocation } from "../router.ts";
 import { count } from "../format.ts";

@@ -1,5 +1,5 @@
 /** The Images page: the images of all nodes. */
-import type { NodeImage } from "../../src/console/types.ts";
+import type { NodeImage } from "../../src/console-server/types.ts";
 import type { PinnedImageRow } from "../../src/diagnostics/rows/types.ts";
 import { Ago, Table } from "../components/common.tsx";
 import { isUsed, Listing, NodeLinks, Removal, Users, usersText, useStored } from "../components/storage.tsx";

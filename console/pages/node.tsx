@@ -1,7 +1,7 @@
 /** The page of one node: its role, tasks, containers and engine status. */
 import { useState } from "preact/hooks";
 import { shellWord } from "../../src/base/quoting.ts";
-import type { NodeDevices } from "../../src/console/types.ts";
+import type { NodeDevices } from "../../src/console-server/types.ts";
 import { inCauseOrder } from "../../src/diagnostics/health/cause-order.ts";
 import type { Finding } from "../../src/diagnostics/health/types.ts";
 import type { StatusView } from "../../src/diagnostics/inspect/types.ts";

@@ -13,7 +13,7 @@ import { StandaloneContainers } from "../components/containers.tsx";
 import { DoctorChecks, Findings, mergeFindings, useDoctor } from "../components/findings.tsx";
 import { isHealthy } from "../components/tiles.tsx";
 import { UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
-import { changeOf } from "../../src/console/event-text.ts";
+import { changeOf } from "../../src/console-server/event-text.ts";
 import { nameOf, recentChanges } from "../event-format.ts";
 import { byName, count } from "../format.ts";
 import { nodeAt, serviceAt } from "../router.ts";

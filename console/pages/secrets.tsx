@@ -1,6 +1,6 @@
 /** The Secrets and Configs pages. A secret's value can be entered, but never read. */
 import { useState } from "preact/hooks";
-import type { ListedSecret } from "../../src/console/types.ts";
+import type { ListedSecret } from "../../src/console-server/types.ts";
 import { apiRequest, ONCE, useApi } from "../api.ts";
 import { useIsManager, useSwarmAdmin } from "../capabilities.ts";
 import { Action, Opener, TextField } from "../components/action.tsx";

@@ -1,6 +1,6 @@
 /** The Volumes page: the stateful slots, the old copies, and the volumes of all nodes. */
 import { useState } from "preact/hooks";
-import type { AcrossNodes, ListedVolume } from "../../src/console/types.ts";
+import type { AcrossNodes, ListedVolume } from "../../src/console-server/types.ts";
 import type { StatefulSlotList, StatefulSlotView } from "../../src/swarm/volumes/slot-views.ts";
 import { ONCE, useApi } from "../api.ts";
 import { useIsManager } from "../capabilities.ts";

@@ -10,7 +10,7 @@ import { Command, InvalidArgumentError } from "commander";
 import { invalid } from "../base/errors.ts";
 import { splitHostPort } from "../base/net/host-port.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
-import { hashPassword } from "../console/team/passwords.ts";
+import { hashPassword } from "../console-server/team/passwords.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { readSecret } from "./secret-input.ts";
 import { writeStdout } from "./output.ts";
@@ -108,7 +108,7 @@ const untilSignal = () =>
 
 async function serveSingleUser(target: EngineAddress, options: ConsoleFlags): Promise<void> {
   const { change = false, nodeAddress, port = PORT } = options;
-  const { startConsole } = await import("../console/single-user.ts");
+  const { startConsole } = await import("../console-server/single-user.ts");
   await using console = await startConsole({ target, files, port, change, nodeAddress });
   print(console.link());
   print(`${change ? "Changes are enabled." : "The console is read-only."} The link works once, for five minutes.`);
@@ -124,7 +124,7 @@ async function serveSingleUser(target: EngineAddress, options: ConsoleFlags): Pr
 async function serveTeam(target: EngineAddress, listen: ListenAddress, options: ConsoleFlags): Promise<void> {
   const { address, nodeAddress, sessionHours, tlsCert, tlsKey, users = "" } = options;
   // Imported lazily, so that the single-user console starts faster.
-  const { startTeamConsole } = await import("../console/team/team.ts");
+  const { startTeamConsole } = await import("../console-server/team/team.ts");
   await using console = await startTeamConsole({
     target,
     files,

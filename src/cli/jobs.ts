@@ -1,7 +1,7 @@
 /** `skein job`: lists jobs, and starts and stops their runs. */
 import { Command } from "commander";
 import { call, type EngineAddress, engineRequest } from "../base/engine-client.ts";
-import type { JobList, JobProgress } from "../swarm/manager/jobs/types.ts";
+import type { JobList, JobProgress } from "../swarm/manager/deciding/jobs/types.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { follow, print, printJson } from "./follow.ts";
 import { table } from "./show/table.ts";

@@ -1,4 +1,4 @@
-/** Requests a backup from a running manager (`swarm/manager/backup/protocol.ts`). */
+/** Requests a backup from a running manager (`swarm/manager/membership/backup/protocol.ts`). */
 import { once } from "node:events";
 import { createWriteStream } from "node:fs";
 import { get, type IncomingMessage } from "node:http";
@@ -7,7 +7,7 @@ import { text } from "node:stream/consumers";
 import { pipeline } from "node:stream/promises";
 import { errnoOf, SkeinError } from "../base/errors.ts";
 import { SocketDirectory } from "../base/storage/file.ts";
-import { BACKUP_DIR, BACKUP_SOCKET, CURRENT_HEADER } from "../swarm/manager/backup/protocol.ts";
+import { BACKUP_DIR, BACKUP_SOCKET, CURRENT_HEADER } from "../swarm/manager/membership/backup/protocol.ts";
 
 const failure = (reason: string) =>
   new SkeinError("unavailable", `failed to back up the running manager: ${reason}`, {

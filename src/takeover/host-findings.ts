@@ -6,7 +6,7 @@ import { isCheckout } from "../base/installation.ts";
 import { bundledProgram, findProgram } from "../base/process/programs.ts";
 import { isDirectory, namesIn } from "../base/storage/file.ts";
 import { TASK_LABEL } from "../engine/swarm/task-label.ts";
-import { spiFixOf } from "../swarm/manager/overlay/encryption.ts";
+import { spiFixOf } from "../swarm/manager/deciding/overlay/encryption.ts";
 import { heldImageVolumes, IMAGE_VOLUMES_LABEL } from "../swarm/volumes/image-volumes.ts";
 import { isBindPath } from "../swarm/volumes/storage.ts";
 import type { EngineClient } from "./engines/client.ts";

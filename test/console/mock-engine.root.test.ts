@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import type { Page } from "playwright-core";
 import { invalid, notFound, unavailable } from "../../src/base/errors.ts";
-import type { Console } from "../../src/console/single-user.ts";
+import type { Console } from "../../src/console-server/single-user.ts";
 import type { NodeRow, ServiceRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import type { StoredEvent } from "../../src/engine/event-types.ts";
 import { Browser, consoleFor } from "../support/browser.ts";

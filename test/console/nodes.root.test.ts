@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
-import type { Console } from "../../src/console/single-user.ts";
+import type { Console } from "../../src/console-server/single-user.ts";
 import { runCommand } from "../../src/lab/process.ts";
 import { accessibilityViolations, Browser, consoleFor, tabTo } from "../support/browser.ts";
 import { cable } from "../support/faults.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 import type { Page } from "playwright-core";
-import type { Console } from "../../src/console/single-user.ts";
+import type { Console } from "../../src/console-server/single-user.ts";
 import { Browser, consoleFor, accessibilityViolations, tabTo } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";
 import { isLong } from "../support/long-form.ts";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { call } from "../../src/base/engine-client.ts";
-import type { Console } from "../../src/console/single-user.ts";
+import type { Console } from "../../src/console-server/single-user.ts";
 import { accessibilityViolations, Browser, consoleFor } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";
 import { PASSWORD, teamFor } from "../support/team.ts";

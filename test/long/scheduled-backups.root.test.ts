@@ -9,7 +9,7 @@ import { call } from "../../src/base/engine-client.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { dockerOk } from "../../src/lab/docker.ts";
 import { runCommand } from "../../src/lab/process.ts";
-import type { JobList } from "../../src/swarm/manager/jobs/types.ts";
+import type { JobList } from "../../src/swarm/manager/deciding/jobs/types.ts";
 import { accessibilityViolations, Browser, consoleFor } from "../support/browser.ts";
 import { cable } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";

@@ -2,7 +2,7 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Dispatcher } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { forwardedWrites } from "../../src/swarm/manager/leadership/writes.ts";
+import { forwardedWrites } from "../../src/swarm/manager/membership/leadership/writes.ts";
 import type { Entry, StoreBackend } from "../../src/swarm/store/backend.ts";
 import { decodeObject, encode } from "../../src/swarm/store/objects.ts";
 import { leaderCode } from "../sim/cluster/leader.ts";

@@ -21,7 +21,7 @@ import { DEFAULT_COMPARISONS, DEFAULT_SEEDS } from "./default-seeds.ts";
 import { integer } from "../support/flags.ts";
 import { type RuleMutation, ruleMutations } from "./rule-mutations.ts";
 
-const MANAGER = `${import.meta.dirname}/../../src/swarm/manager`;
+const MANAGER = `${import.meta.dirname}/../../src/swarm/manager/deciding`;
 /** A mutation is switched off after this many uses in one virtual instant, since it may have made a loop endless. */
 const MAX_USES = 20_000;
 

@@ -2,7 +2,7 @@
 
 export interface RuleMutation {
   readonly clause: string;
-  /** Below `src/swarm/manager/orchestrator`. */
+  /** Below `src/swarm/manager/deciding/orchestrator`. */
   readonly file: string;
   /** An expression without side effects, and what replaces its first occurrence. */
   readonly from: string;

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import type { JobList } from "../../src/swarm/manager/jobs/types.ts";
+import type { JobList } from "../../src/swarm/manager/deciding/jobs/types.ts";
 import { explicitTimeoutMs } from "../../src/swarm/volumes/access.ts";
 import { isLong } from "../support/long-form.ts";
 import { RESTORED_ROWS } from "./fakes/disk.ts";

@@ -5,7 +5,7 @@ import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type BrowserContext, chromium, type Locator, type Page, type Request } from "playwright-core";
-import { startConsole } from "../../src/console/single-user.ts";
+import { startConsole } from "../../src/console-server/single-user.ts";
 import { HANG_TIMEOUT_MS } from "./wait.ts";
 
 const root = join(import.meta.dirname, "../..");

@@ -4,8 +4,8 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { hashPassword } from "../../src/console/team/passwords.ts";
-import { startTeamConsole } from "../../src/console/team/team.ts";
+import { hashPassword } from "../../src/console-server/team/passwords.ts";
+import { startTeamConsole } from "../../src/console-server/team/team.ts";
 import { writeCertificates } from "./certificates.ts";
 import { identityProvider } from "./identity-provider.ts";
 

@@ -18,8 +18,8 @@ import {
   unlockKeys,
   writeCredentials,
 } from "../../src/swarm/ca/files.ts";
-import { capture } from "../../src/swarm/manager/backup/capture.ts";
-import { readStoreCopy } from "../../src/swarm/manager/store-copy.ts";
+import { capture } from "../../src/swarm/manager/membership/backup/capture.ts";
+import { readStoreCopy } from "../../src/swarm/manager/membership/store/store-copy.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
 import { connectEtcd, type EtcdClient } from "../../src/swarm/store/etcd/client.ts";
 import { runningEtcd } from "../../src/swarm/store/etcd/supervisor.ts";

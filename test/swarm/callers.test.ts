@@ -9,8 +9,8 @@ import { GrpcError, methodPath, status } from "../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../src/base/log.ts";
 import { systemClock } from "../../src/base/time/clock.ts";
 import { createRootCa, MANAGER_OU, WORKER_OU } from "../../src/swarm/ca/certificates.ts";
-import { routedServices, withCallerChecks } from "../../src/swarm/manager/server/callers.ts";
-import { openPort } from "../../src/swarm/manager/server/grpc-services.ts";
+import { routedServices, withCallerChecks } from "../../src/swarm/manager/serving/server/callers.ts";
+import { openPort } from "../../src/swarm/manager/host/grpc-services.ts";
 import { ObjectTables } from "../../src/swarm/store/memory.ts";
 import { forge, grpcTo, RawHttp2, tlsTo } from "./support/hostile.ts";
 

@@ -16,7 +16,7 @@ import {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeDescriptionSchema, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { createLogger } from "../../src/base/log.ts";
-import { managerPlugin } from "../../src/swarm/manager/control/roles.ts";
+import { managerPlugin } from "../../src/swarm/manager/common/tasks.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
 import { type ManagerFactory, ownManagers } from "../../src/swarm/node/own-manager.ts";
 import type { ControlApi, SwarmNode } from "../../src/swarm/types.ts";

@@ -2,7 +2,7 @@
 import { equals } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { isJob } from "../../swarm/manager/tasks.ts";
+import { isJob } from "../../swarm/manager/common/tasks.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi, Preview } from "../../swarm/types.ts";
 

@@ -3,7 +3,7 @@ import { stackServiceKey } from "../../base/compose-names.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { SERVICE_NAME_LABEL } from "../../engine/swarm/container.ts";
 import type { Engine } from "../../engine/types.ts";
-import { isDesiredRunning, isOnNode } from "../../swarm/manager/tasks.ts";
+import { isDesiredRunning, isOnNode } from "../../swarm/manager/common/tasks.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 
 /** A worker knows only its own tasks, which are those that could share the container's data. */

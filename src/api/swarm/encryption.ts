@@ -7,8 +7,8 @@ import {
   defaultEncryptionOf,
   unencryptedOverlays,
   wireguardDefaultObstacles,
-} from "../../swarm/manager/overlay/default-encryption.ts";
-import { probeEncryption } from "../../swarm/manager/overlay/encryption-probe.ts";
+} from "../../swarm/manager/deciding/overlay/default-encryption.ts";
+import { probeEncryption } from "../../swarm/manager/deciding/overlay/encryption-probe.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { json } from "../http/reply.ts";

@@ -4,7 +4,7 @@
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isLost } from "../../swarm/manager/tasks.ts";
+import { isLost } from "../../swarm/manager/common/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 
 /**

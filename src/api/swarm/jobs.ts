@@ -1,10 +1,10 @@
 /** `/skein/v1/jobs`: lists jobs, and starts, follows and stops their runs. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { invalid, notFound } from "../../base/errors.ts";
-import { iterationOf } from "../../swarm/manager/jobs/record.ts";
-import { listJobs, runProgress } from "../../swarm/manager/jobs/status.ts";
-import type { JobList, JobProgress } from "../../swarm/manager/jobs/types.ts";
-import { isJob } from "../../swarm/manager/tasks.ts";
+import { iterationOf } from "../../swarm/manager/deciding/jobs/record.ts";
+import { listJobs, runProgress } from "../../swarm/manager/deciding/jobs/status.ts";
+import type { JobList, JobProgress } from "../../swarm/manager/deciding/jobs/types.ts";
+import { isJob } from "../../swarm/manager/common/tasks.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";

@@ -1,8 +1,8 @@
 /** Reports the nodes whose lines are missing from a log stream. */
 import type { LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { Clock } from "../../base/time/clock.ts";
-import { mayRetain, type Selector, selectsLogs } from "../../swarm/manager/logs/log-broker.ts";
-import { isLost } from "../../swarm/manager/tasks.ts";
+import { mayRetain, type Selector, selectsLogs } from "../../swarm/manager/serving/logs/log-broker.ts";
+import { isLost } from "../../swarm/manager/common/tasks.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 

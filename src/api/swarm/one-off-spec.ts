@@ -18,7 +18,7 @@ import { invalid } from "../../base/errors.ts";
 import { bool, type Decoded, dict, list, optional, str, struct } from "../../base/go-json.ts";
 import { liveLabels } from "../../base/labels/values.ts";
 import { ONE_OFF_LABEL, ONE_OFF_STACK_LABEL, STACK_LABEL } from "../../base/policy/identity.ts";
-import { attachmentConfigs } from "../../swarm/manager/allocator/plan.ts";
+import { attachmentConfigs } from "../../swarm/manager/deciding/allocator/plan.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import { mountShape, mountToProto } from "./convert/mount.ts";

@@ -12,7 +12,7 @@ import type { Filters } from "../../engine/types.ts";
 import { updateWithPasswordFirst } from "../../swarm/https/password-first.ts";
 import { httpsWarnings } from "../../swarm/https/warnings.ts";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
-import { contentChanges } from "../../swarm/manager/control/versions.ts";
+import { contentChanges } from "../../swarm/manager/serving/control/versions.ts";
 import { missingCallers, liftedPolicy } from "../../swarm/policy/warnings.ts";
 import { serviceStatuses } from "../../swarm/status/service-status.ts";
 import { dataWarnings } from "../../swarm/volumes/pin-warnings.ts";
@@ -36,8 +36,8 @@ import {
 import { managerOf } from "./https.ts";
 import { specForApiVersion } from "./versions.ts";
 import { blockedUpdateWarnings } from "./blocked-update.ts";
-import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
-import { skippedVersionWarnings } from "../../swarm/manager/orchestrator/rollouts/rollback-target.ts";
+import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
+import { skippedVersionWarnings } from "../../swarm/manager/deciding/orchestrator/rollouts/rollback-target.ts";
 import { otherVolumeWarnings } from "./start-warnings.ts";
 import { nameOf, stoppedText } from "../../swarm/status/names.ts";
 

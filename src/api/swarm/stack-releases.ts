@@ -3,7 +3,7 @@ import { invalid, notFound } from "../../base/errors.ts";
 import { bool, list, str, struct } from "../../base/go-json.ts";
 import type { LockHolder, LockState, ReleaseList, ReleaseSummary } from "../../base/stacks/types.ts";
 import { systemClock } from "../../base/time/clock.ts";
-import { isJob } from "../../swarm/manager/tasks.ts";
+import { isJob } from "../../swarm/manager/common/tasks.ts";
 import {
   defaultRollbackTarget,
   saveServices,

@@ -2,7 +2,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Filters } from "../../engine/types.ts";
-import { isLost } from "../../swarm/manager/tasks.ts";
+import { isLost } from "../../swarm/manager/common/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";

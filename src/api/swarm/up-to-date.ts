@@ -1,10 +1,10 @@
 /** The task filter `_up-to-date`, by which Docker's CLI follows the progress of an update. Pure. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { getsNewTask } from "../../swarm/manager/orchestrator/slots/eligibility.ts";
-import { isDirty } from "../../swarm/manager/orchestrator/tasks/task.ts";
-import { isUpdateUnderWay } from "../../swarm/manager/orchestrator/updates/update-status.ts";
-import { stateOf } from "../../swarm/manager/tasks.ts";
+import { getsNewTask } from "../../swarm/manager/deciding/orchestrator/slots/eligibility.ts";
+import { isDirty } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { isUpdateUnderWay } from "../../swarm/manager/deciding/orchestrator/updates/update-status.ts";
+import { stateOf } from "../../swarm/manager/common/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 
 /** The CLI ignores tasks in the states that it has no number for: `remove` and `orphaned`. */

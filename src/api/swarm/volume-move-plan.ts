@@ -12,11 +12,11 @@ import {
   nestedText,
   nestedVolumesOf,
   startProblems,
-} from "../../swarm/manager/data/moves/preflight.ts";
-import { slotKey } from "../../swarm/manager/data/moves/record.ts";
-import { checkBeforeCopy } from "../../swarm/manager/data/pins/start-checks.ts";
-import { canCheck } from "../../swarm/manager/orchestrator/fetching/fetch-rules.ts";
-import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/tasks.ts";
+} from "../../swarm/manager/deciding/data/moves/preflight.ts";
+import { slotKey } from "../../swarm/manager/deciding/data/moves/record.ts";
+import { checkBeforeCopy } from "../../swarm/manager/deciding/data/pins/start-checks.ts";
+import { canCheck } from "../../swarm/manager/deciding/orchestrator/fetching/fetch-rules.ts";
+import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/common/tasks.ts";
 import { hasFeature } from "../../swarm/specs/features.ts";
 import { knownSchemaVersion, schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../../swarm/status/names.ts";

@@ -14,7 +14,7 @@ import { type EngineAddress, formatAddress } from "../../base/engine-client.ts";
 import { invalid, SkeinError } from "../../base/errors.ts";
 import type { SshAgent } from "../../base/net/ssh.ts";
 import { bundledDir, compareVersions, locateProgram } from "../../base/process/programs.ts";
-import { valueAt } from "../../console/edit.ts";
+import { valueAt } from "../../console-server/edit.ts";
 import { writeStderr } from "../output.ts";
 import { CommandScratch } from "../scratch.ts";
 

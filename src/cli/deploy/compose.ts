@@ -5,7 +5,7 @@ import { dirname, join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
 import { isObject } from "../../base/collections/object.ts";
 import { bool, list, str, struct } from "../../base/go-json.ts";
-import { valueAt } from "../../console/edit.ts";
+import { valueAt } from "../../console-server/edit.ts";
 import { writeStderr } from "../output.ts";
 import type { ClientRun, DockerClients } from "./clients.ts";
 import { DeployFindings } from "./translate/findings.ts";

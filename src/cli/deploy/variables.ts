@@ -9,7 +9,7 @@ import { isObject, parseJsonIfValid } from "../../base/collections/object.ts";
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { dict, list, str } from "../../base/go-json.ts";
 import { decodeText } from "../../base/text-encoding.ts";
-import { valueAt } from "../../console/edit.ts";
+import { valueAt } from "../../console-server/edit.ts";
 import { readProjectRecord, writeProjectRecord } from "./project-record.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import type { ComposeProject } from "./translate/project.ts";

@@ -4,7 +4,7 @@ import { WIREGUARD_PORT } from "../../base/net/port-probe.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";
 import { count, shown } from "../../base/text.ts";
 import { isLossy, isSevere } from "../../network/trace/protocol.ts";
-import { hasOptedOut, unencryptedOverlays } from "../../swarm/manager/overlay/default-encryption.ts";
+import { hasOptedOut, unencryptedOverlays } from "../../swarm/manager/deciding/overlay/default-encryption.ts";
 import { exchangeEvidence } from "../health/evidence.ts";
 import { aboutHost, finding, subjectOf, theSwarm } from "../health/findings.ts";
 import { endsOf, groupLinks } from "../health/links.ts";

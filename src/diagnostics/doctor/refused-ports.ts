@@ -2,7 +2,7 @@
 import { parseIfMatching } from "../../base/untrusted-schema.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { queryNode, queryNodes } from "../../engine/swarm/node-query.ts";
-import { isDesiredRunning } from "../../swarm/manager/tasks.ts";
+import { isDesiredRunning } from "../../swarm/manager/common/tasks.ts";
 import { withComposeRemedy } from "../health/compose-remedies.ts";
 import { subjectOf } from "../health/findings.ts";
 import { listenersOf } from "./listeners.ts";

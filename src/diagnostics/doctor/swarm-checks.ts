@@ -1,6 +1,6 @@
 /** The checks of membership: nodes, quorum, certificates, clocks and versions. Pure. */
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
-import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
+import { isSkeinNode } from "../../swarm/manager/common/tasks.ts";
 import { count, shown } from "../../base/text.ts";
 import { type FindingSubject, finding, subjectOf, theSwarm } from "../health/findings.ts";
 import type { CheckedNode, DoctorFacts } from "./facts.ts";

@@ -3,7 +3,7 @@
  * claims a generation of the volume without proof of a move or restore. Pure.
  */
 import type { Node, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import { isLost } from "../../swarm/manager/tasks.ts";
+import { isLost } from "../../swarm/manager/common/tasks.ts";
 import { claimKey, KnownCopies } from "../../swarm/volumes/copies.ts";
 import { finding, subjectOf } from "./findings.ts";
 import type { Finding } from "./types.ts";

@@ -3,7 +3,7 @@
  */
 import type { EngineContext } from "../../engine/context.ts";
 import { httpsStatus } from "../../swarm/https/status.ts";
-import { isLost } from "../../swarm/manager/tasks.ts";
+import { isLost } from "../../swarm/manager/common/tasks.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { ServiceState } from "../rows/rows.ts";
 import { volumeRecordsOf } from "../rows/service-data.ts";

@@ -1,5 +1,5 @@
 /** Derives the finding of a job service from its current and its last run. Pure. */
-import type { JobView } from "../../swarm/manager/jobs/types.ts";
+import type { JobView } from "../../swarm/manager/deciding/jobs/types.ts";
 import { finding, type FindingSubject } from "./findings.ts";
 import type { Finding } from "./types.ts";
 

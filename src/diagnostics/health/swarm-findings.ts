@@ -1,9 +1,9 @@
 /** The problems that a manager sees in the swarm's state. Pure. */
 import type { Cluster, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { count } from "../../base/text.ts";
-import { scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
-import { skippedNodes } from "../../swarm/manager/overlay/encryption.ts";
-import { nodesWithoutIpv6Warning } from "../../swarm/manager/overlay/overlay-support.ts";
+import { scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
+import { skippedNodes } from "../../swarm/manager/deciding/overlay/encryption.ts";
+import { nodesWithoutIpv6Warning } from "../../swarm/manager/deciding/overlay/overlay-support.ts";
 import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
 import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/status/conditions.ts";
 import { isDuplicateText } from "../../swarm/status/duplicates.ts";

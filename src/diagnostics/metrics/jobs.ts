@@ -1,5 +1,5 @@
 /** The metrics of jobs, by service name. Pure. */
-import type { NamedJobView } from "../../swarm/manager/jobs/types.ts";
+import type { NamedJobView } from "../../swarm/manager/deciding/jobs/types.ts";
 import { aboutService } from "../health/findings.ts";
 import { jobFinding } from "../health/job-findings.ts";
 import { byLabel, type MetricFamily } from "./text.ts";

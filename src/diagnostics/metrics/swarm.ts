@@ -4,7 +4,7 @@ import type { SwarmNode } from "../../swarm/types.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import { byLabel, gauge, type MetricFamily } from "./text.ts";
 import { jobMetrics } from "./jobs.ts";
-import { listJobs } from "../../swarm/manager/jobs/status.ts";
+import { listJobs } from "../../swarm/manager/deciding/jobs/status.ts";
 
 /** Counts by state. Every state is exported even when it is zero, so that alert rules always have a value. */
 function byState(names: Readonly<Record<number, string>>, states: readonly number[]): Map<string, number> {

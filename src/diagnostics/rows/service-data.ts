@@ -4,11 +4,16 @@
  */
 import type { Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { dataWait, excludedData, mountedPins, type PinInputs } from "../../swarm/manager/data/pins/excluded-data.ts";
-import { stays } from "../../swarm/manager/data/pins/pinned.ts";
-import { isDesiredRunning, isJob, isLost, isRefused } from "../../swarm/manager/tasks.ts";
-import { isHeldPin } from "../../swarm/manager/data/moves/access-site.ts";
-import { isUnderWay } from "../../swarm/manager/data/moves/record.ts";
+import {
+  dataWait,
+  excludedData,
+  mountedPins,
+  type PinInputs,
+} from "../../swarm/manager/deciding/data/pins/excluded-data.ts";
+import { stays } from "../../swarm/manager/deciding/data/pins/pinned.ts";
+import { isDesiredRunning, isJob, isLost, isRefused } from "../../swarm/manager/common/tasks.ts";
+import { isHeldPin } from "../../swarm/manager/deciding/data/moves/access-site.ts";
+import { isUnderWay } from "../../swarm/manager/deciding/data/moves/record.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { ownsItsVolumes } from "../../swarm/volumes/stateful-slots.ts";

@@ -2,9 +2,9 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/tasks/task.ts";
-import { isUpdateWaiting } from "../../swarm/manager/orchestrator/updates/update-status.ts";
-import { meets, parseConstraints } from "../../swarm/manager/scheduler/constraints.ts";
+import { isDirty, tasksBySlot } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { isUpdateWaiting } from "../../swarm/manager/deciding/orchestrator/updates/update-status.ts";
+import { meets, parseConstraints } from "../../swarm/manager/deciding/scheduler/constraints.ts";
 import {
   exitReason,
   isDesiredRunning,
@@ -13,7 +13,7 @@ import {
   isOver,
   isRefused,
   stateOf,
-} from "../../swarm/manager/tasks.ts";
+} from "../../swarm/manager/common/tasks.ts";
 import { prerequisitesOf } from "../../swarm/specs/start-order.ts";
 import { hasDiskPressure } from "../../swarm/status/conditions.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";

@@ -1,5 +1,5 @@
 /** The swarm's objects as flat JSON rows, as `skein watch` sends them. Field names are a stable interface. */
-import type { JobRunView, JobView } from "../../swarm/manager/jobs/types.ts";
+import type { JobRunView, JobView } from "../../swarm/manager/deciding/jobs/types.ts";
 
 export type { JobRunView, JobView };
 

@@ -11,7 +11,7 @@ import {
   type TraceStepName,
   traceSteps,
 } from "../../network/trace/protocol.ts";
-import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
+import { isSkeinNode } from "../../swarm/manager/common/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { ownerIfAny } from "../../engine/containers/network/network-owner.ts";
 import type { EngineContext } from "../../engine/context.ts";

@@ -3,7 +3,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { plainIp } from "../../base/net/address.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
-import { isDesiredRunning, isOnNode, stateOf } from "../../swarm/manager/tasks.ts";
+import { isDesiredRunning, isOnNode, stateOf } from "../../swarm/manager/common/tasks.ts";
 import { networkIdsOf } from "../../swarm/policy/specs.ts";
 import { resolveTaskName } from "../../swarm/status/task-names.ts";
 import type { ControlApi } from "../../swarm/types.ts";

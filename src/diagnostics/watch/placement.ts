@@ -4,7 +4,7 @@
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
+import { isDesiredRunning, stateOf } from "../../swarm/manager/common/tasks.ts";
 import { failuresOf, troubledTasks } from "../../swarm/status/failures.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { type TaskIndex, isTask } from "./task-index.ts";

@@ -10,8 +10,8 @@ import {
 import type { DriverName } from "../../network/types.ts";
 import { diskPressurePlugin } from "../../swarm/status/conditions.ts";
 import { FEATURE_PLUGIN_TYPE } from "../../swarm/specs/features.ts";
-import { tunnelPlugins } from "../../swarm/manager/overlay/overlay-support.ts";
-import { wireguardPlugin } from "../../swarm/manager/overlay/wireguard.ts";
+import { tunnelPlugins } from "../../swarm/manager/deciding/overlay/overlay-support.ts";
+import { wireguardPlugin } from "../../swarm/manager/deciding/overlay/wireguard.ts";
 import type { HostResource } from "../generic-resources.ts";
 import { logDrivers } from "../logs/drivers.ts";
 import { schemaPlugin } from "../../swarm/specs/schema-version.ts";

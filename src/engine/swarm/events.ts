@@ -11,13 +11,13 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
-import { stays } from "../../swarm/manager/data/pins/pinned.ts";
+import { stays } from "../../swarm/manager/deciding/data/pins/pinned.ts";
 import { liftedPolicy } from "../../swarm/policy/warnings.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
 import { nodePathEvents } from "./blocked-paths.ts";
-import { recordOf } from "../../swarm/manager/jobs/record.ts";
+import { recordOf } from "../../swarm/manager/deciding/jobs/record.ts";
 import { lostPinWarning } from "../../swarm/volumes/pin-warnings.ts";
 
 type Change = Parameters<Parameters<ControlApi["onChange"]>[0]>[0];

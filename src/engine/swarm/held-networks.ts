@@ -4,7 +4,7 @@
  */
 import { create } from "@bufbuild/protobuf";
 import { type HeldNetwork, HeldNetworkSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { vnisIn } from "../../swarm/manager/allocator/drivers.ts";
+import { vnisIn } from "../../swarm/manager/deciding/allocator/drivers.ts";
 import type { Engine } from "../types.ts";
 
 export function heldNetworks({ containers, network }: Pick<Engine, "containers" | "network">): HeldNetwork[] {

@@ -5,7 +5,7 @@ import { inParallel } from "../../base/async.ts";
 import { call, type EngineAddress, EngineRefusal, type EngineRequest } from "../../base/engine-client.ts";
 import { messageOf } from "../../base/errors.ts";
 import { type Clock, timeLimit } from "../../base/time/clock.ts";
-import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
+import { isSkeinNode } from "../../swarm/manager/common/tasks.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { VERSION } from "../version.ts";

@@ -11,7 +11,7 @@ import {
   type Task,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Logger } from "../../base/log.ts";
-import { vnisOf } from "../manager/allocator/drivers.ts";
+import { vnisOf } from "../manager/deciding/allocator/drivers.ts";
 import { taskContainerName } from "../specs/templates.ts";
 import type { Executor } from "../types.ts";
 

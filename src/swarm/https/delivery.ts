@@ -5,8 +5,8 @@ import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js"
 import { messageOf } from "../../base/errors.ts";
 import { backoffDelay } from "../../base/time/backoff.ts";
 import { httpsCalls } from "../calls/https-calls.ts";
-import { ReconcileLoop } from "../manager/loop.ts";
-import { isDesiredRunning, stateOf } from "../manager/tasks.ts";
+import { ReconcileLoop } from "../manager/common/loop.ts";
+import { isDesiredRunning, stateOf } from "../manager/common/tasks.ts";
 import type { HttpsLeader } from "./context.ts";
 import { type ProxyConfiguration, proxyConfiguration } from "./haproxy.ts";
 import { encodeRecord, outdatedProxies, PROXIES_RECORD } from "./records.ts";

@@ -1,6 +1,6 @@
 /** Decides whether the proxy's network is encrypted: as the swarm's default says, or else with a method that passes. */
-import { encryptionNames, type RequiredEncryption } from "../manager/overlay/encryption.ts";
-import { probeEncryption } from "../manager/overlay/encryption-probe.ts";
+import { encryptionNames, type RequiredEncryption } from "../manager/deciding/overlay/encryption.ts";
+import { probeEncryption } from "../manager/deciding/overlay/encryption-probe.ts";
 import { hasFeature } from "../specs/features.ts";
 import type { HttpsManager } from "./context.ts";
 

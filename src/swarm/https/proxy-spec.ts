@@ -11,7 +11,7 @@ import { Mount_Type, UpdateConfig_FailureAction, UpdateConfig_UpdateOrder } from
 import { HTTPS_PROXY, PROXY_NETWORK_LABEL } from "../../base/net/https-labels.ts";
 import { relayPortName } from "../../base/net/relay-port.ts";
 import { POLICY_DEFAULT_LABEL } from "../../base/policy/labels.ts";
-import type { RequiredEncryption } from "../manager/overlay/encryption.ts";
+import type { RequiredEncryption } from "../manager/deciding/overlay/encryption.ts";
 import { proxyPorts, relayPorts, SERVED_SOCKET } from "./haproxy.ts";
 
 export const DEFAULT_PROXY_IMAGE = "haproxy:3.2-alpine";

@@ -6,7 +6,7 @@ import { formatHostPort } from "../../base/net/host-port.ts";
 import { isProxyNetwork } from "../../base/net/https-labels.ts";
 import { shown } from "../../base/text.ts";
 import { httpsCalls } from "../calls/https-calls.ts";
-import { isDesiredRunning, stateOf } from "../manager/tasks.ts";
+import { isDesiredRunning, stateOf } from "../manager/common/tasks.ts";
 import { nameOf, nodeNameById } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import type { NodeCallers } from "../volumes/volume-search.ts";

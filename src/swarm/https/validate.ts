@@ -17,7 +17,7 @@ import {
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { isDenyNetwork, POLICY_DEFAULT_LABEL } from "../../base/policy/labels.ts";
 import { shown } from "../../base/text.ts";
-import { isDesiredRunning, isJob } from "../manager/tasks.ts";
+import { isDesiredRunning, isJob } from "../manager/common/tasks.ts";
 import { networkIdsOf } from "../policy/specs.ts";
 import { hasFeature, managersLacking } from "../specs/features.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";

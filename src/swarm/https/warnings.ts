@@ -2,7 +2,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { domainLabels, domainsOf, PASSWORD_LABEL } from "../../base/net/https-labels.ts";
-import { isLost, stateOf } from "../manager/tasks.ts";
+import { isLost, stateOf } from "../manager/common/tasks.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { domainClaims, enabledSettings, type HttpsSource, keeperOf, labelDisagreements } from "./sites.ts";

@@ -6,12 +6,12 @@ import { nodeConnection } from "../ca/transport.ts";
 import { stopOrphanedEtcd } from "../store/etcd/orphans.ts";
 import { etcdDir, hasEtcdData } from "../store/etcd/supervisor.ts";
 import { supportedVersionOf } from "../store/etcd/version.ts";
-import { HostManager, type ManagerDependencies } from "./host-manager.ts";
-import { openPort } from "./server/grpc-services.ts";
-import { StoreMember } from "./store-member.ts";
+import { HostManager, type ManagerDependencies } from "./host/host-manager.ts";
+import { openPort } from "./host/grpc-services.ts";
+import { StoreMember } from "./membership/store/store-member.ts";
 import type { Manager, ManagerOptions } from "./types.ts";
 
-export { bootstrapCluster } from "./bootstrap.ts";
+export { bootstrapCluster } from "./membership/bootstrap.ts";
 
 /**
  * Starts a manager with the certificates in `stateDir`. Resolves when it is serving, or is only waiting for a quorum.

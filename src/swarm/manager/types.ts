@@ -11,39 +11,18 @@
 import { existsSync } from "node:fs";
 import type { Socket } from "node:net";
 import { join } from "node:path";
-import type { ClusterSpec, NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import type { EncryptionKey } from "#proto/docker/swarmkit/types_pb.js";
+import type { ClusterSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import { unreadKeyMarker } from "../ca/files.ts";
-import { BACKUP_DIR } from "./backup/protocol.ts";
+import { BACKUP_DIR } from "./membership/backup/protocol.ts";
 import type { ControlApi, Executor } from "../types.ts";
-import { finishStepDown, type Successor, supersededData } from "./split-brain/superseded.ts";
+import { finishStepDown, type Successor, supersededData } from "./membership/split-brain/superseded.ts";
+import type { BootstrapKeys, BootstrapOptions } from "./membership/bootstrap.ts";
 
-/** The keys of a new swarm that belong in its store. Until they are there, they exist only in memory. */
-export interface BootstrapKeys {
-  readonly rootKeyPem: string;
-  readonly unlockKeys: EncryptionKey[];
-}
-
-/** The settings of a new cluster. */
-export interface BootstrapOptions {
-  readonly clusterSpec: ClusterSpec;
-  /** The result of `bootstrapCluster`; undefined with `forceNewCluster`. */
-  readonly keys?: BootstrapKeys | undefined;
-  /** CIDRs of the default address pool; empty = 10.0.0.0/8. */
-  readonly defaultAddressPool: string[];
-  /** Prefix length of the subnets cut from the pool; 0 = 24. */
-  readonly subnetSize: number;
-  /** UDP port of VXLAN; 0 = 4789. */
-  readonly dataPathPort: number;
-  readonly wireguardByDefault?: boolean;
-  readonly forceNewCluster: boolean;
-  /** Availability of the first node. */
-  readonly availability?: NodeSpec_Availability;
-}
+export type { BootstrapKeys, BootstrapOptions };
 
 export interface ManagerOptions {
   /** The swarm's state directory: `certificates/` and `etcd/` live in it. */

@@ -185,7 +185,7 @@ export class SwarmMember implements AsyncDisposable {
 
   /**
    * Applies a new version of this node's object, but holds back a demotion until the local manager confirms it. A
-   * demotion deletes the manager's data, so it must come from this manager's own swarm (see `manager/split-brain`).
+   * demotion deletes the manager's data, so it must come from this manager's own swarm (see `manager/membership/split-brain`).
    */
   #screen(node: Node): void {
     const isDemotion = node.role === NodeRole.WORKER && this.#role !== NodeRole.WORKER;

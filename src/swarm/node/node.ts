@@ -11,7 +11,7 @@ import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { invalidUnlockKey, parseUnlockKey } from "../ca/encryption-at-rest.ts";
 import { forgetUnlockKey, Locked, unlockKeys } from "../ca/files.ts";
 import { parseToken } from "../ca/token.ts";
-import { readSuccessor, supersededData } from "../manager/split-brain/superseded.ts";
+import { readSuccessor, supersededData } from "../manager/membership/split-brain/superseded.ts";
 import { hasManagerData } from "../manager/types.ts";
 import type { ControlApi, Executor, InitRequest, JoinRequest, LocalNode, SwarmNode } from "../types.ts";
 import { provenMove, withReachableAddress } from "./address-test.ts";

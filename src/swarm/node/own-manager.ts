@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import type { Logger } from "../../base/log.ts";
 import type { Clock } from "../../base/time/clock.ts";
-import type { StoreCopyOptions } from "../manager/store-copy.ts";
+import type { StoreCopyOptions } from "../manager/membership/store/store-copy.ts";
 import type { BootstrapCluster, BootstrapOptions, Manager, StartManager } from "../manager/types.ts";
 import { stopOrphanedEtcd } from "../store/etcd/orphans.ts";
 import type { Executor, InitRequest } from "../types.ts";
@@ -21,9 +21,9 @@ export const ownManagers: ManagerFactory = {
   startManager: async (options) => (await import("../manager/manager.ts")).startManager(options),
 };
 
-/** See `manager/self-renewal.ts`. */
+/** See `manager/membership/ca/self-renewal.ts`. */
 export const loadAndSignOwnCertificate = async (options: StoreCopyOptions) =>
-  (await import("../manager/self-renewal.ts")).signOwnCertificate(options);
+  (await import("../manager/membership/ca/self-renewal.ts")).signOwnCertificate(options);
 
 /** The dependencies of this host's manager. */
 export interface ManagerParts {

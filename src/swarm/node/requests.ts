@@ -2,7 +2,7 @@
 import type { ClusterSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { invalid, SkeinError } from "../../base/errors.ts";
 import { formatHostPort, type HostPort } from "../../base/net/host-port.ts";
-import { checkCluster } from "../manager/control/cluster.ts";
+import { checkCluster } from "../manager/serving/control/cluster.ts";
 import type { InitRequest, JoinRequest } from "../types.ts";
 import { DEFAULT_PORT, parseHostPort } from "./addresses.ts";
 import type { StoredNode } from "./state-file.ts";

@@ -18,9 +18,8 @@ import {
   mayResolve,
   type OutsideCall,
 } from "../../base/policy/verdict.ts";
-import { driverName } from "../manager/allocator/drivers.ts";
-import { isSkeinNode } from "../manager/control/roles.ts";
-import { isOnNode } from "../manager/tasks.ts";
+import { driverName } from "../manager/deciding/allocator/drivers.ts";
+import { isOnNode, isSkeinNode } from "../manager/common/tasks.ts";
 import type { ControlApi } from "../types.ts";
 import { networkIdsOf, policySubjectOf } from "./specs.ts";
 import { enforcementWarnings, missingCallers } from "./warnings.ts";

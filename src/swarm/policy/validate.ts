@@ -1,7 +1,7 @@
 /** Rejects policy labels on networks where nothing enforces them. */
 import type { NetworkSpec, ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { POLICY_DEFAULT_LABEL, isDenyNetwork } from "../../base/policy/labels.ts";
-import { driverName } from "../manager/allocator/drivers.ts";
+import { driverName } from "../manager/deciding/allocator/drivers.ts";
 import type { Reader } from "../store/memory.ts";
 import { hasPolicyLabels, networkIdsOf } from "./specs.ts";
 

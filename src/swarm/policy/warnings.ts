@@ -3,7 +3,7 @@ import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { ANY_CALLER, callersMatching, callersOf } from "../../base/policy/identity.ts";
 import { hasFeature } from "../specs/features.ts";
-import { stateOf } from "../manager/tasks.ts";
+import { stateOf } from "../manager/common/tasks.ts";
 import type { ControlApi } from "../types.ts";
 import { hasPolicyLabels, policyRevision, policySubjectOf } from "./specs.ts";
 import { liftedDirections, POLICY_MODE_LABEL, wordsOf } from "../../base/policy/labels.ts";

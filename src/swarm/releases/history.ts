@@ -1,9 +1,9 @@
 /** Adds releases to a stack's history, and decides which of them a rollback restores by default. */
 import { JobRun_State, type Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { MAX_SECRET_BYTES } from "../manager/control/dependencies.ts";
-import { hasNoReplicas, iterationOf, recordOf } from "../manager/jobs/record.ts";
-import { isJob } from "../manager/tasks.ts";
+import { MAX_SECRET_BYTES } from "../manager/serving/control/dependencies.ts";
+import { hasNoReplicas, iterationOf, recordOf } from "../manager/deciding/jobs/record.ts";
+import { isJob } from "../manager/common/tasks.ts";
 import { stackOf } from "../specs/start-order.ts";
 import { nameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";

@@ -7,7 +7,7 @@ import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import * as z from "zod";
 import { type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { memoize } from "../../base/collections/memo.ts";
-import { isJob } from "../manager/tasks.ts";
+import { isJob } from "../manager/common/tasks.ts";
 import { stackOf } from "../specs/start-order.ts";
 import { type InternalSecret, internalSecrets, putInternalSecret } from "../store/internal-secrets.ts";
 import type { Transaction } from "../store/transaction.ts";

@@ -5,7 +5,7 @@
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../store/memory.ts";
 
-/** The names of `manager/migrations/list.ts`, in its order. The list imports the loops' code, so they cannot import it. */
+/** The names of `manager/deciding/migrations/list.ts`, in its order. The list imports the loops' code, so they cannot import it. */
 export const migrationNames = ["slot-records", "volumes"] as const;
 export type MigrationName = (typeof migrationNames)[number];
 

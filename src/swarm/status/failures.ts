@@ -5,8 +5,8 @@
 import { create } from "@bufbuild/protobuf";
 import { type FailureCount, FailureCountSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { specVersionKey, taskVersionKey } from "../manager/orchestrator/rollouts/version.ts";
-import { exitReason, isDesiredRunning, isJob } from "../manager/tasks.ts";
+import { specVersionKey, taskVersionKey } from "../manager/deciding/orchestrator/rollouts/version.ts";
+import { exitReason, isDesiredRunning, isJob } from "../manager/common/tasks.ts";
 import { HOST_SHUTDOWN_ERROR } from "./host-shutdown.ts";
 
 const MINUTE_MS = 60_000;

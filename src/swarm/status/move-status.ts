@@ -5,8 +5,8 @@
 import type { Node, Task, TaskOrigin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { maxOf } from "../../base/collections/list.ts";
-import { MOVE_RECOVERY_MS, TASK_REPORT_MS, timestampMs } from "../manager/defaults.ts";
-import { moveMonitorMs } from "../manager/orchestrator/tasks/task.ts";
+import { MOVE_RECOVERY_MS, TASK_REPORT_MS, timestampMs } from "../manager/common/defaults.ts";
+import { moveMonitorMs } from "../manager/deciding/orchestrator/tasks/task.ts";
 import {
   exitReason,
   isDesiredRunning,
@@ -20,7 +20,7 @@ import {
   stateOf,
   byAge,
   createdAt,
-} from "../manager/tasks.ts";
+} from "../manager/common/tasks.ts";
 import { stateLostByMove } from "../volumes/storage.ts";
 import type { ControlApi } from "../types.ts";
 import { labelValue } from "../../base/labels/values.ts";

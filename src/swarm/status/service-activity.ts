@@ -1,10 +1,10 @@
 /** How far a service has stopped or started, for the commands of `skein compose`. This module is pure. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { jobView } from "../manager/jobs/status.ts";
-import { getsNewTask } from "../manager/orchestrator/slots/eligibility.ts";
-import { hasExitedByItself } from "../manager/orchestrator/tasks/restarts.ts";
-import { tasksBySlot } from "../manager/orchestrator/tasks/task.ts";
+import { jobView } from "../manager/deciding/jobs/status.ts";
+import { getsNewTask } from "../manager/deciding/orchestrator/slots/eligibility.ts";
+import { hasExitedByItself } from "../manager/deciding/orchestrator/tasks/restarts.ts";
+import { tasksBySlot } from "../manager/deciding/orchestrator/tasks/task.ts";
 import {
   exitReason,
   isDesiredRunning,
@@ -15,7 +15,7 @@ import {
   isRefused,
   stateOf,
   byAge,
-} from "../manager/tasks.ts";
+} from "../manager/common/tasks.ts";
 import { isStateful } from "../volumes/storage.ts";
 import { nameOf, nodeNameOf, stoppedText } from "./names.ts";
 

@@ -1,7 +1,7 @@
 /** Computes the REPLICAS column of a service and the ERROR column of a task. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isJob } from "../manager/tasks.ts";
+import { isJob } from "../manager/common/tasks.ts";
 
 /** The result of a starting task's health check. The managers retain it when they end the task of a lost node. */
 export const failingCheckOf = (status: Task["status"]): string =>

@@ -1,7 +1,7 @@
 /** Resolves `SERVICE.SLOT`, `SERVICE.NODE` and `SERVICE.any` to a task. This file does no I/O. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { createdAt } from "../manager/tasks.ts";
+import { createdAt } from "../manager/common/tasks.ts";
 
 export interface TaskDirectory {
   serviceNamed(name: string): Service | undefined;

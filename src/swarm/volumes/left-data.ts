@@ -4,9 +4,9 @@
  */
 import { posix } from "node:path";
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import { stays } from "../manager/data/pins/pinned.ts";
-import { nextTaskOf } from "../manager/orchestrator/tasks/task.ts";
-import { isDesiredRunning } from "../manager/tasks.ts";
+import { stays } from "../manager/deciding/data/pins/pinned.ts";
+import { nextTaskOf } from "../manager/deciding/orchestrator/tasks/task.ts";
+import { isDesiredRunning } from "../manager/common/tasks.ts";
 import { isComposeService } from "../specs/compose-services.ts";
 import { nameOf } from "../status/names.ts";
 import { anonymousPaths, hasSameHostPath, pinnableStorageOf, storageName, type TaskStorage } from "./storage.ts";

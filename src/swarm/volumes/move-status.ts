@@ -1,7 +1,7 @@
 /** Converts the stored record of a volume move to the document that the API returns. */
 import { type Node, type Task, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
-import { timestampMs } from "../manager/defaults.ts";
-import { isLost } from "../manager/tasks.ts";
+import { timestampMs } from "../manager/common/defaults.ts";
+import { isLost } from "../manager/common/tasks.ts";
 import type { MoveRefusal, VolumeMoveView } from "./move-views.ts";
 import type { VolumeTransfers } from "./transfers.ts";
 import type { NodeCaller } from "../calls/node-call.ts";

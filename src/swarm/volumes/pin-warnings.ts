@@ -9,9 +9,9 @@ import {
   exclusionText,
   mountedPins,
   type PinInputs,
-} from "../manager/data/pins/excluded-data.ts";
-import { canBePinned, pinnedBy, stays, isPinTurnedOff } from "../manager/data/pins/pinned.ts";
-import { isDesiredRunning, hasStarted } from "../manager/tasks.ts";
+} from "../manager/deciding/data/pins/excluded-data.ts";
+import { canBePinned, pinnedBy, stays, isPinTurnedOff } from "../manager/deciding/data/pins/pinned.ts";
+import { isDesiredRunning, hasStarted } from "../manager/common/tasks.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { isBindPath, storageName } from "./storage.ts";

@@ -5,12 +5,12 @@
 import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { pinnedBy, stays, coveredStorage } from "../manager/data/pins/pinned.ts";
-import { lastServed } from "../manager/data/placement/predecessor.ts";
-import { nextTaskOf } from "../manager/orchestrator/tasks/task.ts";
-import { boundBy } from "../manager/data/pins/pins.ts";
-import { isDesiredRunning, isDrained, isGlobal, isLost, stateOf, byAge } from "../manager/tasks.ts";
-import { isHeldPin } from "../manager/data/moves/access-site.ts";
+import { pinnedBy, stays, coveredStorage } from "../manager/deciding/data/pins/pinned.ts";
+import { lastServed } from "../manager/deciding/data/placement/predecessor.ts";
+import { nextTaskOf } from "../manager/deciding/orchestrator/tasks/task.ts";
+import { boundBy } from "../manager/deciding/data/pins/pins.ts";
+import { isDesiredRunning, isDrained, isGlobal, isLost, stateOf, byAge } from "../manager/common/tasks.ts";
+import { isHeldPin } from "../manager/deciding/data/moves/access-site.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../status/names.ts";
 import { taskError } from "../status/service-status.ts";
 import type { ControlApi } from "../types.ts";

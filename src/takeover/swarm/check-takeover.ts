@@ -2,9 +2,9 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { messageOf } from "../../base/errors.ts";
-import { announceDefaultPins } from "../../swarm/manager/data/pins/announcement.ts";
-import { unlockKeyOf } from "../../swarm/manager/keys/autolock.ts";
-import { requiredEncryptionOf, spiFixFor } from "../../swarm/manager/overlay/encryption.ts";
+import { announceDefaultPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
+import { unlockKeyOf } from "../../swarm/manager/membership/keys/autolock.ts";
+import { requiredEncryptionOf, spiFixFor } from "../../swarm/manager/deciding/overlay/encryption.ts";
 import { supportedVersionOf } from "../../swarm/store/etcd/version.ts";
 import { dockerMembership, isJoining } from "./docker/node-files.ts";
 import { WAL_DIR } from "./docker/raft-reader.ts";

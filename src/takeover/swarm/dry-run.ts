@@ -4,10 +4,10 @@ import { NodeSchema, type Service, type Task } from "#proto/docker/swarmkit/obje
 import { PluginDescriptionSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { createLogger } from "../../base/log.ts";
 import { VirtualClock } from "../../base/time/virtual-clock.ts";
-import { startControlLoops } from "../../swarm/manager/control-loops.ts";
-import { migrateBeforeTerm } from "../../swarm/manager/migrations/migrator.ts";
-import { isDirty } from "../../swarm/manager/orchestrator/tasks/task.ts";
-import { isOnNode } from "../../swarm/manager/tasks.ts";
+import { startControlLoops } from "../../swarm/manager/host/control-loops.ts";
+import { migrateBeforeTerm } from "../../swarm/manager/deciding/migrations/migrator.ts";
+import { isDirty } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { isOnNode } from "../../swarm/manager/common/tasks.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { MemoryBackend } from "../../swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../swarm/store/store.ts";

@@ -6,7 +6,7 @@ import { conflict, invalid } from "../../base/errors.ts";
 import { isEmptyDirectory, makeDirectory, syncDirectory } from "../../base/storage/file.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { KEY_BYTES } from "../../swarm/ca/encryption-at-rest.ts";
-import { AddressBook } from "../../swarm/manager/leadership/address-book.ts";
+import { AddressBook } from "../../swarm/manager/membership/leadership/address-book.ts";
 import { hasEtcdData } from "../../swarm/store/etcd/supervisor.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { summarizeSwarm, swarmStateForDocker } from "./convert.ts";

@@ -9,7 +9,7 @@ import { systemClock } from "../../base/time/clock.ts";
 import { identityOf, MANAGER_OU } from "../../swarm/ca/certificates.ts";
 import { KEY_BYTES, parseUnlockKey } from "../../swarm/ca/encryption-at-rest.ts";
 import { forgetUnlockKey, lockKeysWith, writeCredentials } from "../../swarm/ca/files.ts";
-import { unlockKeyOf } from "../../swarm/manager/keys/autolock.ts";
+import { unlockKeyOf } from "../../swarm/manager/membership/keys/autolock.ts";
 import { beginState, clearState, type StoredNode, writeState } from "../../swarm/node/state-file.ts";
 import { etcdDir, runningEtcd } from "../../swarm/store/etcd/supervisor.ts";
 import { sweepTlsFiles } from "../../swarm/store/etcd/tls-files.ts";

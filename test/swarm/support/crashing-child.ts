@@ -9,7 +9,7 @@ import { answer } from "../../../bench/support/process.ts";
 import { swarmId } from "../../../src/base/id.ts";
 import { createLogger } from "../../../src/base/log.ts";
 import { readCredentials } from "../../../src/swarm/ca/files.ts";
-import { managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
+import { managerPlugin } from "../../../src/swarm/manager/common/tasks.ts";
 import { createSwarmNode } from "../../../src/swarm/node/node.ts";
 import { beforeDiskSteps } from "../../support/disk-steps.ts";
 import { flags } from "../../support/flags.ts";

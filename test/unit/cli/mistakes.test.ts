@@ -48,7 +48,7 @@ const dropRoot = `if (process.getuid() === 0) {
 const scripts = {
   skein: `const { createProgram } = await import(${source("cli/program.ts")});
     const { reportError } = await import(${source("cli/errors.ts")});
-    await import(${source("console/team/team.ts")});
+    await import(${source("console-server/team/team.ts")});
     await import(${source("cli/lab-actions.ts")});
     await import(${source("lab/preflight.ts")});
     await import(${source("cli/swarm-actions.ts")});

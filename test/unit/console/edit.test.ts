@@ -1,7 +1,7 @@
 /** Edits change only their own fields and never silently overwrite a concurrent change. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { withEdits, parseEdits } from "../../../src/console/edit.ts";
+import { withEdits, parseEdits } from "../../../src/console-server/edit.ts";
 
 const spec = { Name: "web", Mode: { Replicated: { Replicas: 2 } }, Later: { unknown: [1] } };
 const path = ["Mode", "Replicated", "Replicas"];

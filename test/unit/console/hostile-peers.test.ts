@@ -10,10 +10,10 @@ import { type TestContext, test } from "node:test";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { planRoutes } from "../../../src/api/swarm/dry-run.ts";
 import { withRemoteTasks } from "../../../src/api/swarm/remote-tasks.ts";
-import { LoginRateLimiter } from "../../../src/console/team/login-rate-limit.ts";
-import { SessionStore } from "../../../src/console/team/sessions.ts";
-import { serveTab } from "../../../src/console/websocket.ts";
-import { managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
+import { LoginRateLimiter } from "../../../src/console-server/team/login-rate-limit.ts";
+import { SessionStore } from "../../../src/console-server/team/sessions.ts";
+import { serveTab } from "../../../src/console-server/websocket.ts";
+import { managerPlugin } from "../../../src/swarm/manager/common/tasks.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** Serves a node's API, directly and through a manager's tunnel, and returns the socket's path. */

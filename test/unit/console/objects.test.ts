@@ -7,12 +7,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, beforeEach, test } from "node:test";
 import { systemClock } from "../../../src/base/time/clock.ts";
-import { Channels } from "../../../src/console/channels.ts";
-import { engineRoutes } from "../../../src/console/engine.ts";
-import { queryAcrossNodes } from "../../../src/console/node-queries.ts";
-import { redactService, replacerFor } from "../../../src/console/redact.ts";
-import { findRoute } from "../../../src/console/routes.ts";
-import { Terminals } from "../../../src/console/terminals.ts";
+import { Channels } from "../../../src/console-server/channels.ts";
+import { engineRoutes } from "../../../src/console-server/engine.ts";
+import { queryAcrossNodes } from "../../../src/console-server/node-queries.ts";
+import { redactService, replacerFor } from "../../../src/console-server/redact.ts";
+import { findRoute } from "../../../src/console-server/routes.ts";
+import { Terminals } from "../../../src/console-server/terminals.ts";
 import { HANG_TIMEOUT_MS } from "../../support/wait.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-console-"));

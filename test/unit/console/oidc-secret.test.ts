@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { systemClock } from "../../../src/base/time/clock.ts";
-import { Oidc } from "../../../src/console/team/oidc.ts";
-import { parseUsers } from "../../../src/console/team/users.ts";
+import { Oidc } from "../../../src/console-server/team/oidc.ts";
+import { parseUsers } from "../../../src/console-server/team/users.ts";
 import { authorize, type IdentityProvider, identityProvider } from "../../support/identity-provider.ts";
 
 const back = "https://127.0.0.1:1/signed-in";

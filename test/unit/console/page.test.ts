@@ -6,7 +6,7 @@ import { editsBetween } from "../../../console/edits.ts";
 import { matches, parseFilter } from "../../../console/filter.ts";
 import { fields, specFrom } from "../../../console/form.ts";
 import { planSentence } from "../../../console/plan.ts";
-import { changeOf } from "../../../src/console/event-text.ts";
+import { changeOf } from "../../../src/console-server/event-text.ts";
 import { folded, nameOf } from "../../../console/event-format.ts";
 import { add, resumption } from "../../../console/log-buffer.ts";
 import { ago, byName, bytes, count, list, number, rate } from "../../../console/format.ts";

@@ -8,9 +8,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Readable, type Writable } from "node:stream";
 import { after, before, test } from "node:test";
-import { consoleRoute, pageJson } from "../../../src/console/routes.ts";
-import { SessionTokens } from "../../../src/console/session-tokens.ts";
-import { type Console, startConsole } from "../../../src/console/single-user.ts";
+import { consoleRoute, pageJson } from "../../../src/console-server/routes.ts";
+import { SessionTokens } from "../../../src/console-server/session-tokens.ts";
+import { type Console, startConsole } from "../../../src/console-server/single-user.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { eventually, HANG_TIMEOUT_MS, hold, stalledAt } from "../../support/wait.ts";
 

@@ -7,8 +7,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { systemClock } from "../../../src/base/time/clock.ts";
-import { engineRoutes } from "../../../src/console/engine.ts";
-import { findRoute } from "../../../src/console/routes.ts";
+import { engineRoutes } from "../../../src/console-server/engine.ts";
+import { findRoute } from "../../../src/console-server/routes.ts";
 
 test("the console waits for checks that take a minute", async (t) => {
   using dir = mkdtempDisposableSync(join(tmpdir(), "skein-console-"));

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { at, put } from "../../../console/edits.ts";
 import { recentChanges } from "../../../console/event-format.ts";
-import { changeOf } from "../../../src/console/event-text.ts";
+import { changeOf } from "../../../src/console-server/event-text.ts";
 import { fields, parseLabels, specFrom } from "../../../console/form.ts";
 import { splitReason } from "../../../console/format.ts";
 import { explainLabel } from "../../../console/label-help.ts";

@@ -8,9 +8,9 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { connectionPair } from "../../../src/base/net/connection-pair.ts";
 import { VirtualClock } from "../../../src/base/time/virtual-clock.ts";
 import { ImageRelay } from "../../../src/engine/swarm/images/relay.ts";
-import { CaServer } from "../../../src/swarm/manager/ca/ca-server.ts";
-import { Dispatcher } from "../../../src/swarm/manager/dispatcher/dispatcher.ts";
-import { resourceHandlers } from "../../../src/swarm/manager/server/attachment-api.ts";
+import { CaServer } from "../../../src/swarm/manager/membership/ca/ca-server.ts";
+import { Dispatcher } from "../../../src/swarm/manager/serving/dispatcher/dispatcher.ts";
+import { resourceHandlers } from "../../../src/swarm/manager/serving/server/attachment-api.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 

@@ -5,7 +5,7 @@ import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { containerCreate } from "../../../src/engine/swarm/container.ts";
 import { withDevices } from "../../../src/engine/swarm/task-devices.ts";
-import { named } from "../../../src/swarm/manager/scheduler/generic.ts";
+import { named } from "../../../src/swarm/manager/deciding/scheduler/generic.ts";
 import { containerLabelProblem, labelProblem } from "../../../src/base/labels/validate.ts";
 
 function devicesOf(init: MessageInitShape<typeof TaskSchema>) {

@@ -5,7 +5,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { Mount_Type, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { TaskRunner } from "../../../src/swarm/agent/task-runner.ts";
-import { stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { stateOf } from "../../../src/swarm/manager/common/tasks.ts";
 import { hasUnknownState, isStateful, stateLostByMove } from "../../../src/swarm/volumes/storage.ts";
 import { FakeHost, makeTask } from "./host.ts";
 

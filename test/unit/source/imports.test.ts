@@ -3,8 +3,17 @@
  * linter's rules name exactly the existing modules.
  */
 import assert from "node:assert/strict";
-import { cpSync, existsSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { dirname, join, normalize, resolve } from "node:path";
+import {
+  cpSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  mkdtempDisposableSync,
+  readdirSync,
+  readFileSync,
+  writeFileSync,
+} from "node:fs";
+import { basename, dirname, join, normalize, resolve } from "node:path";
 import { test } from "node:test";
 import * as z from "zod";
 import { spawnSync } from "node:child_process";
@@ -60,17 +69,19 @@ const { overrides } = z
   .object({ overrides: z.array(z.looseObject({ includes: z.array(z.string()) })) })
   .parse(JSON.parse(readFileSync(join(root, "biome.json"), "utf8")));
 
+const isModuleRule = ({ includes: [path = ""] }: { includes: string[] }) => /^src\/[^/]+\/\*\*$/.test(path);
+
 /** The imports that the linter forbids for each module. */
 const forbidden = new Map(
-  Rules.parse({ overrides: overrides.filter((override) => "linter" in override) })
-    .overrides.filter(({ includes: [path] }) => path.startsWith("src/"))
-    .map(({ includes, linter }) => {
-      const [{ group }] = linter.rules.style.noRestrictedImports.options.patterns;
-      return [
-        includes[0].replace(/^src\/|\/\*\*$/g, ""),
-        group.map((pattern) => pattern.replace(/^\*\*\/|\/\*\*$/g, "")),
-      ];
-    }),
+  Rules.parse({
+    overrides: overrides.filter((override) => "linter" in override && isModuleRule(override)),
+  }).overrides.map(({ includes, linter }) => {
+    const [{ group }] = linter.rules.style.noRestrictedImports.options.patterns;
+    return [
+      includes[0].replace(/^src\/|\/\*\*$/g, ""),
+      group.map((pattern) => pattern.replace(/^\*\*\/|\/\*\*$/g, "")),
+    ];
+  }),
 );
 const allowed: Imports = new Map(
   modules.map((moduleName) => [
@@ -169,20 +180,55 @@ for (const name of ["network", "engine", "diagnostics"]) {
   });
 }
 
-test("the linter keeps file calls by name out of the modules that handle untrusted trees", (t) => {
+const managerLayers = ["manager.ts", "host", "types.ts", "serving", "membership", "deciding", "common"];
+
+test("no import in src/swarm/manager goes to a higher layer", () => {
+  const entries = readdirSync(join(root, "src/swarm/manager")).filter((name) => name !== "README.md");
+  assert.deepEqual(entries.sort(), managerLayers.toSorted());
+  const depthOf = (file: string) => managerLayers.findIndex((layer) => file.startsWith(`src/swarm/manager/${layer}`));
+  const upward = [...imports].flatMap(([file, all]) =>
+    all.filter((to) => depthOf(to) >= 0 && depthOf(to) < depthOf(file)).map((to) => `${file} → ${to}`),
+  );
+  assert.deepEqual(upward, []);
+});
+
+/** Lints a copy of the configuration with only these files. */
+function lint(sources: Record<string, string>) {
+  using copy = mkdtempDisposableSync(join(tmpdir(), "skein-lint-"));
+  for (const file of ["biome.json", ".gitignore", "src/runtime/paths/no-file-calls.grit"])
+    cpSync(join(root, file), join(copy.path, file));
+  for (const [file, text] of Object.entries(sources)) {
+    mkdirSync(dirname(join(copy.path, file)), { recursive: true });
+    writeFileSync(join(copy.path, file), text);
+  }
+  const args = ["lint", "--reporter=github", "--max-diagnostics=none", ...Object.keys(sources)];
+  return spawnSync(join(root, "node_modules/.bin/biome"), args, { cwd: copy.path, encoding: "utf8" });
+}
+
+test("the linter refuses the upward imports in src/swarm/manager, and no others", () => {
+  const folders = managerLayers.filter((layer) => !layer.endsWith(".ts"));
+  const sources: Record<string, string> = {};
+  const upward: string[] = [];
+  for (const from of folders) {
+    for (const to of ["../../engine", ...folders]) {
+      const file = `src/swarm/manager/${from}/${basename(to)}.ts`;
+      sources[file] = `export { a } from "../${to}/a.ts";\n`;
+      if (folders.indexOf(to) < folders.indexOf(from)) upward.push(file);
+    }
+  }
+  const refused = lint(sources).stdout.match(/(?<=noRestrictedImports,file=)[^,]+/g) ?? [];
+  assert.deepEqual(refused.map((file) => file.slice(file.indexOf("src/swarm"))).sort(), upward.sort());
+});
+
+test("the linter keeps file calls by name out of the modules that handle untrusted trees", () => {
   const patterns = overrides.flatMap((override) => ("plugins" in override ? override.includes : []));
   assert.deepEqual(
     patterns.filter((pattern) => globSync(pattern, { cwd: root }).length === 0),
     [],
   );
-  const copy = mkdtempSync(join(tmpdir(), "skein-lint-"));
-  t.after(() => rmSync(copy, { recursive: true }));
-  for (const file of ["biome.json", ".gitignore", "src/runtime/paths/no-file-calls.grit"])
-    cpSync(join(root, file), join(copy, file));
-  writeFileSync(join(copy, "src/runtime/rootfs.ts"), 'import { open } from "node:fs/promises";\nawait open("x");\n');
-  const { status, stderr } = spawnSync(join(root, "node_modules/.bin/biome"), ["lint", "src/runtime/rootfs.ts"], {
-    cwd: copy,
+  const { status, stdout } = lint({
+    "src/runtime/rootfs.ts": 'import { open } from "node:fs/promises";\nawait open("x");\n',
   });
-  assert.match(String(stderr), /handles untrusted trees/);
+  assert.match(stdout, /handles untrusted trees/);
   assert.equal(status, 1);
 });

@@ -10,10 +10,10 @@ const filesWith = (pattern: RegExp) =>
 
 test("other files than stops.ts only compare with the desired states that end a task", () => {
   assert.deepEqual(filesWith(/(?<!(?:[<>]=?|[!=]==)\s+)TaskState\.(SHUTDOWN|REMOVE)\b/), [
-    "orchestrator/slots/stops.ts",
+    "deciding/orchestrator/slots/stops.ts",
   ]);
 });
 
 test("only stops.ts gives a task a reason to stop", () => {
-  assert.deepEqual(filesWith(/\{ task(: [\w.]+)?, reason: "/), ["orchestrator/slots/stops.ts"]);
+  assert.deepEqual(filesWith(/\{ task(: [\w.]+)?, reason: "/), ["deciding/orchestrator/slots/stops.ts"]);
 });

@@ -6,7 +6,7 @@ import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { httpsFindings } from "../../../src/diagnostics/health/https-findings.ts";
 import { disableHttps } from "../../../src/swarm/https/enable.ts";
 import { domainRecords } from "../../../src/swarm/https/records.ts";
-import { rollbackRefusal } from "../../../src/swarm/manager/control/rollback-refusal.ts";
+import { rollbackRefusal } from "../../../src/swarm/manager/deciding/validation/rollback-refusal.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { selfSigned } from "../../support/https/own-certificate.ts";
 import { seedRange } from "../../support/long-form.ts";

@@ -9,7 +9,7 @@ import { create } from "@bufbuild/protobuf";
 import { ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { writeFileAtomic } from "../../../src/base/storage/file.ts";
-import { recordStepDown, supersededData } from "../../../src/swarm/manager/split-brain/superseded.ts";
+import { recordStepDown, supersededData } from "../../../src/swarm/manager/membership/split-brain/superseded.ts";
 import { removeManagerData } from "../../../src/swarm/manager/types.ts";
 import { createSwarmNode } from "../../../src/swarm/node/node.ts";
 import { clearState, readState, writeState } from "../../../src/swarm/node/state-file.ts";

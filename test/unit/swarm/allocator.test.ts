@@ -5,11 +5,11 @@ import { NetworkSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit
 import { EndpointSpec_ResolutionMode, NetworkSpecSchema, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatSubnet, overlaps, parseIpv4, parseIpv4Subnet } from "../../../src/base/net/address.ts";
-import { staticAddressProblem } from "../../../src/swarm/manager/allocator/static-addresses.ts";
-import { ipv6Twin } from "../../../src/swarm/manager/allocator/ipv6.ts";
-import { type DefaultPools, planNetwork } from "../../../src/swarm/manager/allocator/plan.ts";
-import { SubnetPool } from "../../../src/swarm/manager/allocator/pool.ts";
-import { AllocatorState, isDead } from "../../../src/swarm/manager/allocator/state.ts";
+import { staticAddressProblem } from "../../../src/swarm/manager/deciding/allocator/static-addresses.ts";
+import { ipv6Twin } from "../../../src/swarm/manager/deciding/allocator/ipv6.ts";
+import { type DefaultPools, planNetwork } from "../../../src/swarm/manager/deciding/allocator/plan.ts";
+import { SubnetPool } from "../../../src/swarm/manager/deciding/allocator/pool.ts";
+import { AllocatorState, isDead } from "../../../src/swarm/manager/deciding/allocator/state.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { createWorld, service } from "./support/world.ts";
 

@@ -7,7 +7,7 @@ import { create } from "@bufbuild/protobuf";
 import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { createLogger } from "../../../src/base/log.ts";
 import { hasLockedKeys, writeCredentials } from "../../../src/swarm/ca/files.ts";
-import { applyAutolock } from "../../../src/swarm/manager/cluster-watch.ts";
+import { applyAutolock } from "../../../src/swarm/manager/membership/keys/autolock.ts";
 
 test("the keys stay locked while the spec says autolock, even if the store has no unlock key", (t) => {
   const dir = mkdtempSync(join(tmpdir(), "autolock-"));

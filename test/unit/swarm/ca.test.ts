@@ -29,7 +29,7 @@ import {
 } from "../../../src/swarm/ca/certificates.ts";
 import { isSameSecret } from "../../../src/base/constant-time.ts";
 import { createToken, parseToken, rootDigest } from "../../../src/swarm/ca/token.ts";
-import { rootAfter } from "../../../src/swarm/manager/ca/desired-root-ca.ts";
+import { rootAfter } from "../../../src/swarm/manager/membership/ca/desired-root-ca.ts";
 
 const VECTOR = "SWMTKN-1-27gwpqy8zrr16lkorbxjgux3bumowvt4v6hdq9lyyb887iohs3-0054v5h7phl5wc4e458l6ckxr";
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { grpcCodeOf, status } from "../../../src/base/grpc/grpc.ts";
-import { type Claimant, SessionClaims } from "../../../src/swarm/manager/dispatcher/claims.ts";
+import { type Claimant, SessionClaims } from "../../../src/swarm/manager/serving/dispatcher/claims.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const skein = (host: string, instance: string, registeredMs = 0): Claimant => ({

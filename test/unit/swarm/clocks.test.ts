@@ -13,9 +13,9 @@ import {
   TaskState,
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { AllocatorState } from "../../../src/swarm/manager/allocator/state.ts";
-import { Heartbeats } from "../../../src/swarm/manager/dispatcher/heartbeats.ts";
-import { stateOf, byAge } from "../../../src/swarm/manager/tasks.ts";
+import { AllocatorState } from "../../../src/swarm/manager/deciding/allocator/state.ts";
+import { Heartbeats } from "../../../src/swarm/manager/serving/dispatcher/heartbeats.ts";
+import { stateOf, byAge } from "../../../src/swarm/manager/common/tasks.ts";
 import { createWorld, service, type World } from "./support/world.ts";
 
 const HOUR = 3_600_000;

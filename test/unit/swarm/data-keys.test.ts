@@ -11,8 +11,8 @@ import { sleep } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { DataKey } from "../../../src/swarm/ca/files.ts";
 import { keyId, encryptWithKeyId, keyIdOf, decryptWithKeyId } from "../../../src/swarm/ca/encryption-at-rest.ts";
-import { KeyPurge } from "../../../src/swarm/manager/keys/key-purge.ts";
-import { DataKeyRotation } from "../../../src/swarm/manager/leadership/data-key-rotation.ts";
+import { KeyPurge } from "../../../src/swarm/manager/membership/keys/key-purge.ts";
+import { DataKeyRotation } from "../../../src/swarm/manager/membership/leadership/data-key-rotation.ts";
 import { DataKeys } from "../../../src/swarm/store/data-keys.ts";
 import { EtcdBackend } from "../../../src/swarm/store/etcd/backend.ts";
 import {

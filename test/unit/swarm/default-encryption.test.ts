@@ -9,7 +9,7 @@ import { findBlockedPorts, type PortProbeRequest } from "../../../src/base/net/p
 import {
   wireguardDefaultObstacles,
   withDefaultEncryption,
-} from "../../../src/swarm/manager/overlay/default-encryption.ts";
+} from "../../../src/swarm/manager/deciding/overlay/default-encryption.ts";
 import { probedNetwork } from "../../support/probed-network.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 

@@ -4,7 +4,7 @@ import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
-import { type ControlProxyOptions, createControlProxy } from "../../../src/swarm/manager/leadership/control-proxy.ts";
+import { type ControlProxyOptions, createControlProxy } from "../../../src/swarm/manager/host/control-proxy.ts";
 import { createWorld } from "./support/world.ts";
 
 /** Starts `docker node rm --force ID` on the manager "self", where ID is an etcd member with this desired role. */

@@ -4,7 +4,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { NodeSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isDirty } from "../../../src/swarm/manager/orchestrator/tasks/task.ts";
+import { isDirty } from "../../../src/swarm/manager/deciding/orchestrator/tasks/task.ts";
 
 const serviceIn = (zone: string) =>
   create(ServiceSchema, { spec: { task: { placement: { constraints: [`node.labels.zone==${zone}`] } } } });

@@ -6,8 +6,8 @@ import { NodeSchema, type Task, TaskSchema } from "#proto/docker/swarmkit/object
 import type { TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nodesWithDiskPressure, diskPressurePlugin } from "../../../src/swarm/status/conditions.ts";
-import { placeAvoidingPressure } from "../../../src/swarm/manager/scheduler/disk-pressure.ts";
-import { NodeInfo } from "../../../src/swarm/manager/scheduler/nodes.ts";
+import { placeAvoidingPressure } from "../../../src/swarm/manager/deciding/scheduler/disk-pressure.ts";
+import { NodeInfo } from "../../../src/swarm/manager/deciding/scheduler/nodes.ts";
 
 /** Those whose name begins with "full" have disk pressure. */
 const node = (id: string, state = NodeStatus_State.READY) =>

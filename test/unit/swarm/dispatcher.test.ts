@@ -19,12 +19,12 @@ import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js"
 import { GrpcError, grpcCodeOf, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { probeTcp } from "../../../src/base/net/tcp-probe.ts";
-import { AssignmentSet } from "../../../src/swarm/manager/dispatcher/assignments.ts";
-import { Dispatcher } from "../../../src/swarm/manager/dispatcher/dispatcher.ts";
-import { Heartbeats } from "../../../src/swarm/manager/dispatcher/heartbeats.ts";
-import { SentLbAttachments } from "../../../src/swarm/manager/dispatcher/lb-attachments.ts";
-import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys/network-keys.ts";
-import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
+import { AssignmentSet } from "../../../src/swarm/manager/serving/dispatcher/assignments.ts";
+import { Dispatcher } from "../../../src/swarm/manager/serving/dispatcher/dispatcher.ts";
+import { Heartbeats } from "../../../src/swarm/manager/serving/dispatcher/heartbeats.ts";
+import { SentLbAttachments } from "../../../src/swarm/manager/serving/dispatcher/lb-attachments.ts";
+import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/membership/keys/network-keys.ts";
+import { LogBroker } from "../../../src/swarm/manager/serving/logs/log-broker.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";

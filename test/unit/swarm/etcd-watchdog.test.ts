@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Clock } from "../../../src/base/time/clock.ts";
-import { Leadership, type LeadershipOptions } from "../../../src/swarm/manager/leadership/leadership.ts";
+import { Leadership, type LeadershipOptions } from "../../../src/swarm/manager/membership/leadership/leadership.ts";
 import { EtcdWatchdog, type EtcdWatchdogOptions } from "../../../src/swarm/store/etcd/watchdog.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
@@ -66,7 +66,7 @@ test("a manager whose member is the Raft leader but that cannot start leading tr
   };
   const options = { nodeId: "a", members, alone: () => false, closing: closing.signal, clock, log: nullLogger };
   const managerStatus = { reachability: RaftMemberStatus_Reachability.REACHABLE };
-  void new Leadership(options as unknown as LeadershipOptions).open({
+  void new Leadership(options as unknown as LeadershipOptions<{ close(): void }>).open({
     backend: { takeLead: async () => 5n },
     standing: { leading: true, current: { term: 1n } },
     store: {

@@ -24,9 +24,9 @@ import {
 import { certificatesOf, crossSignRequest, nodeRequest } from "../../../src/swarm/ca/cfssl.ts";
 import { type SigningCaller, callExternalCa, checkReachable, Unreachable } from "../../../src/swarm/ca/external.ts";
 import { checkCrossSignedRoot, checkIssuedCertificate } from "../../../src/swarm/ca/verify-issued.ts";
-import { addressesFor, ExternalCas } from "../../../src/swarm/manager/ca/external-cas.ts";
-import { rootAfter } from "../../../src/swarm/manager/ca/desired-root-ca.ts";
-import { Signing } from "../../../src/swarm/manager/ca/signing.ts";
+import { addressesFor, ExternalCas } from "../../../src/swarm/manager/membership/ca/external-cas.ts";
+import { rootAfter } from "../../../src/swarm/manager/membership/ca/desired-root-ca.ts";
+import { Signing } from "../../../src/swarm/manager/membership/ca/signing.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";

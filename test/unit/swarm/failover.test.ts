@@ -4,8 +4,8 @@ import { type TestContext, test } from "node:test";
 import { Mount_Type, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { listTasks } from "../../../src/api/swarm/tasks.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { returnWindowMs } from "../../../src/swarm/manager/dispatcher/node-timeout.ts";
-import { StatusWriter } from "../../../src/swarm/manager/dispatcher/status.ts";
+import { returnWindowMs } from "../../../src/swarm/manager/serving/dispatcher/node-timeout.ts";
+import { StatusWriter } from "../../../src/swarm/manager/serving/dispatcher/status.ts";
 import { createWorld, service } from "./support/world.ts";
 
 const WINDOW_MS = 14_000;

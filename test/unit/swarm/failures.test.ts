@@ -5,9 +5,9 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { NodeSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, type ResourcesSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { failuresOf } from "../../../src/swarm/status/failures.ts";
-import { discrete } from "../../../src/swarm/manager/scheduler/generic.ts";
-import { NodeInfo } from "../../../src/swarm/manager/scheduler/nodes.ts";
-import { placeTasks } from "../../../src/swarm/manager/scheduler/place.ts";
+import { discrete } from "../../../src/swarm/manager/deciding/scheduler/generic.ts";
+import { NodeInfo } from "../../../src/swarm/manager/deciding/scheduler/nodes.ts";
+import { placeTasks } from "../../../src/swarm/manager/deciding/scheduler/place.ts";
 import { createWorld, service } from "./support/world.ts";
 
 test("failures are counted beyond the history limit, for an hour", async () => {

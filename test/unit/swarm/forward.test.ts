@@ -5,7 +5,7 @@ import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { Channel, credentials, GrpcError, grpcCodeOf, grpcMessageOf, status } from "../../../src/base/grpc/grpc.ts";
 import { addService, type Handlers, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
-import { addRoutedService } from "../../../src/swarm/manager/leadership/forward.ts";
+import { addRoutedService } from "../../../src/swarm/manager/membership/leadership/forward.ts";
 
 const leader = new Server();
 const other = new Server();

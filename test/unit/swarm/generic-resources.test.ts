@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { GenericResource } from "#proto/docker/swarmkit/types_pb.js";
-import { discrete, HeldResources, named } from "../../../src/swarm/manager/scheduler/generic.ts";
+import { discrete, HeldResources, named } from "../../../src/swarm/manager/deciding/scheduler/generic.ts";
 import { createWorld, service, type World } from "./support/world.ts";
 
 const gpus = (...names: string[]) => names.map((name) => named("gpu", name));

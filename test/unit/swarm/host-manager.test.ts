@@ -9,9 +9,9 @@ import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { VirtualClock } from "../../../src/base/time/virtual-clock.ts";
 import { readCredentials } from "../../../src/swarm/ca/files.ts";
-import { bootstrapCluster } from "../../../src/swarm/manager/bootstrap.ts";
-import { HostManager } from "../../../src/swarm/manager/host-manager.ts";
-import type { StoreMemberOptions } from "../../../src/swarm/manager/store-member.ts";
+import { bootstrapCluster } from "../../../src/swarm/manager/membership/bootstrap.ts";
+import { HostManager } from "../../../src/swarm/manager/host/host-manager.ts";
+import type { StoreMemberOptions } from "../../../src/swarm/manager/membership/store/store-member.ts";
 import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 

@@ -20,11 +20,11 @@ import { serviceStates, swarmFindings } from "../../../src/diagnostics/health/sw
 import { jobMetrics } from "../../../src/diagnostics/metrics/jobs.ts";
 import { exposition } from "../../../src/diagnostics/metrics/text.ts";
 import { volumeRecordsOf } from "../../../src/diagnostics/rows/service-data.ts";
-import { markRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
-import { listJobs } from "../../../src/swarm/manager/jobs/status.ts";
-import { failJob } from "../../../src/swarm/manager/data/moves/access.ts";
-import { writeMove } from "../../../src/swarm/manager/data/moves/record.ts";
-import { byAge } from "../../../src/swarm/manager/tasks.ts";
+import { markRestored } from "../../../src/swarm/manager/deciding/allocator/holdings.ts";
+import { listJobs } from "../../../src/swarm/manager/deciding/jobs/status.ts";
+import { failJob } from "../../../src/swarm/manager/deciding/data/moves/access.ts";
+import { writeMove } from "../../../src/swarm/manager/deciding/data/moves/record.ts";
+import { byAge } from "../../../src/swarm/manager/common/tasks.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { swarmReturnFindings } from "../../../src/takeover/swarm/check-return.ts";
 import { containerOf, swarmOf } from "./support/changes.ts";

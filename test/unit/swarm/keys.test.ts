@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ClusterSchema, NetworkSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
-import { firstKeys, KeyManager, rotationsDue } from "../../../src/swarm/manager/keys/network-keys.ts";
+import { firstKeys, KeyManager, rotationsDue } from "../../../src/swarm/manager/membership/keys/network-keys.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { leaveManagers } from "../../../src/swarm/manager/leadership/leave.ts";
+import { leaveManagers } from "../../../src/swarm/manager/membership/leadership/leave.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** Each step of `handOvers` and `answers` is taken once; the last one stays. */

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { limitProblem } from "../../../src/swarm/manager/control/limits.ts";
+import { limitProblem } from "../../../src/swarm/manager/deciding/validation/limits.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { swarmOf } from "./support/changes.ts";
 

@@ -6,7 +6,7 @@ import { NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { unaskedNodes } from "../../../src/api/swarm/missing-logs.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
+import { LogBroker } from "../../../src/swarm/manager/serving/logs/log-broker.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { bulkYields } from "../../support/bulk.ts";

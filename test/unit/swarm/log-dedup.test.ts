@@ -7,7 +7,7 @@ import {
   LogMessageSchema,
   LogSubscriptionOptionsSchema,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
-import { LogDeduplicator } from "../../../src/swarm/manager/logs/log-dedup.ts";
+import { LogDeduplicator } from "../../../src/swarm/manager/serving/logs/log-dedup.ts";
 import { seeded } from "../../support/faults.ts";
 
 const line = (ms: number, text: string, taskId = "old") =>

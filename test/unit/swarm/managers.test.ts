@@ -31,18 +31,23 @@ import {
   encryptAtRest,
   decryptAtRest,
 } from "../../../src/swarm/ca/encryption-at-rest.ts";
-import { createAuthorizer } from "../../../src/swarm/manager/server/auth.ts";
-import { bootstrapCluster } from "../../../src/swarm/manager/bootstrap.ts";
-import { checkDemotable, checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
-import { type ControlProxyOptions, createControlProxy } from "../../../src/swarm/manager/leadership/control-proxy.ts";
+import { createAuthorizer } from "../../../src/swarm/manager/common/auth.ts";
+import { bootstrapCluster } from "../../../src/swarm/manager/membership/bootstrap.ts";
+import { checkDemotable, checkPromotable } from "../../../src/swarm/manager/serving/control/roles.ts";
+import { managerPlugin } from "../../../src/swarm/manager/common/tasks.ts";
+import { type ControlProxyOptions, createControlProxy } from "../../../src/swarm/manager/host/control-proxy.ts";
 import {
   Callers,
   forwardingMetadata,
   refuseSecondHop,
-} from "../../../src/swarm/manager/leadership/forwarded-identity.ts";
-import { type EtcdMember, planMembership, reachabilityOf } from "../../../src/swarm/manager/leadership/plan.ts";
-import { LeaderWatch } from "../../../src/swarm/manager/leadership/leader-watch.ts";
-import { forwardedWrites, performWrite, writeError } from "../../../src/swarm/manager/leadership/writes.ts";
+} from "../../../src/swarm/manager/membership/leadership/forwarded-identity.ts";
+import {
+  type EtcdMember,
+  planMembership,
+  reachabilityOf,
+} from "../../../src/swarm/manager/membership/leadership/plan.ts";
+import { LeaderWatch } from "../../../src/swarm/manager/membership/leadership/leader-watch.ts";
+import { forwardedWrites, performWrite, writeError } from "../../../src/swarm/manager/membership/leadership/writes.ts";
 import { nodeOfPeerUrl, PeerSockets, peerUrl } from "../../../src/swarm/store/etcd/tunnel.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, NodeStatus_State, PortConfig_PublishMode, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isOnNode, stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { isOnNode, stateOf } from "../../../src/swarm/manager/common/tasks.ts";
 import { rebalanceProgress } from "../../../src/swarm/status/move-status.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { containerOf } from "./support/changes.ts";

@@ -11,8 +11,8 @@ import { Channel, credentials } from "../../../src/base/grpc/grpc.ts";
 import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { serveReverseTunnels } from "../../../src/swarm/agent/reverse-tunnel.ts";
-import type { Authorizer } from "../../../src/swarm/manager/server/auth.ts";
-import { NodeTunnelBroker } from "../../../src/swarm/manager/server/node-tunnels.ts";
+import type { Authorizer } from "../../../src/swarm/manager/common/auth.ts";
+import { NodeTunnelBroker } from "../../../src/swarm/manager/serving/server/node-tunnels.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { despiteErrors, eventually, hold } from "../../support/wait.ts";
 

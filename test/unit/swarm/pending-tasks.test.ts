@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NetworkSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeSet } from "../../../src/swarm/manager/scheduler/nodes.ts";
+import { NodeSet } from "../../../src/swarm/manager/deciding/scheduler/nodes.ts";
 import { createWorld, service, type World } from "./support/world.ts";
 
 const runtime = { case: "container", value: { image: "busybox" } } as const;

@@ -5,7 +5,7 @@ import { create } from "@bufbuild/protobuf";
 import { NodeSchema, type Service, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { type TaskSpec, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, NodeStatusSchema, PlacementSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { misplaced } from "../../../src/swarm/manager/orchestrator/enforcer.ts";
+import { misplaced } from "../../../src/swarm/manager/deciding/orchestrator/enforcer.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { createWorld, service, type World } from "./support/world.ts";
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Probes } from "../../../src/swarm/manager/leadership/probes.ts";
+import { Probes } from "../../../src/swarm/manager/membership/leadership/probes.ts";
 
 test("probes reuse one connection, and a manager is unreachable after two failures", async () => {
   const events: string[] = [];

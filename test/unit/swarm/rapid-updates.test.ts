@@ -13,8 +13,8 @@ import {
   type TaskSpec,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { AllocatorState } from "../../../src/swarm/manager/allocator/state.ts";
-import { isOnNode, isOver, isDesiredRunning, stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { AllocatorState } from "../../../src/swarm/manager/deciding/allocator/state.ts";
+import { isOnNode, isOver, isDesiredRunning, stateOf } from "../../../src/swarm/manager/common/tasks.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { seedRange } from "../../support/long-form.ts";
 import { random } from "../../support/random.ts";

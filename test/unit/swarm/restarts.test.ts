@@ -10,7 +10,7 @@ import {
   UpdateConfig_FailureAction,
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { stateOf } from "../../../src/swarm/manager/common/tasks.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { CLUSTER, createWorld, service, type World } from "./support/world.ts";
 

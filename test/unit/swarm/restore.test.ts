@@ -8,11 +8,11 @@ import { EngineDescriptionSchema, RestartPolicy_RestartCondition, TaskState } fr
 import { nullLogger } from "../../../src/base/log.ts";
 import { heldNetworks } from "../../../src/engine/swarm/held-networks.ts";
 import { HoldingsReporter } from "../../../src/swarm/agent/holdings.ts";
-import { conflictWarnings } from "../../../src/swarm/manager/allocator/conflicts.ts";
-import { VNI_OPTION, vnisOf } from "../../../src/swarm/manager/allocator/drivers.ts";
-import { markRestored, wasRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
-import { managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
-import { NodeRecords } from "../../../src/swarm/manager/dispatcher/node-records.ts";
+import { conflictWarnings } from "../../../src/swarm/manager/deciding/allocator/conflicts.ts";
+import { VNI_OPTION, vnisOf } from "../../../src/swarm/manager/deciding/allocator/drivers.ts";
+import { markRestored, wasRestored } from "../../../src/swarm/manager/deciding/allocator/holdings.ts";
+import { managerPlugin } from "../../../src/swarm/manager/common/tasks.ts";
+import { NodeRecords } from "../../../src/swarm/manager/serving/dispatcher/node-records.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { createWorld, service } from "./support/world.ts";
 

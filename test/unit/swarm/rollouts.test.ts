@@ -12,8 +12,8 @@ import {
   UpdateConfig_FailureAction,
   UpdateConfig_UpdateOrder,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { skippedVersionWarnings } from "../../../src/swarm/manager/orchestrator/rollouts/rollback-target.ts";
-import { specVersionKey } from "../../../src/swarm/manager/orchestrator/rollouts/version.ts";
+import { skippedVersionWarnings } from "../../../src/swarm/manager/deciding/orchestrator/rollouts/rollback-target.ts";
+import { specVersionKey } from "../../../src/swarm/manager/deciding/orchestrator/rollouts/version.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { NodeSpec_Availability, SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { eventOf } from "../../../src/engine/swarm/events.ts";

@@ -7,7 +7,7 @@ import { IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.j
 import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { createRootCa } from "../../../src/swarm/ca/certificates.ts";
-import { RootRotator } from "../../../src/swarm/manager/ca/root-rotation.ts";
+import { RootRotator } from "../../../src/swarm/manager/membership/ca/root-rotation.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";

@@ -8,9 +8,9 @@ import {
   PortConfig_PublishMode,
   TaskState,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { meets, parseConstraints } from "../../../src/swarm/manager/scheduler/constraints.ts";
-import { NodeInfo } from "../../../src/swarm/manager/scheduler/nodes.ts";
-import { placeTasks } from "../../../src/swarm/manager/scheduler/place.ts";
+import { meets, parseConstraints } from "../../../src/swarm/manager/deciding/scheduler/constraints.ts";
+import { NodeInfo } from "../../../src/swarm/manager/deciding/scheduler/nodes.ts";
+import { placeTasks } from "../../../src/swarm/manager/deciding/scheduler/place.ts";
 
 const node = (id: string, labels: Record<string, string> = {}) =>
   new NodeInfo(

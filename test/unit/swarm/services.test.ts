@@ -9,8 +9,8 @@ import {
   UpdateConfig_UpdateOrder,
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { AllocatorState } from "../../../src/swarm/manager/allocator/state.ts";
-import { stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { AllocatorState } from "../../../src/swarm/manager/deciding/allocator/state.ts";
+import { stateOf } from "../../../src/swarm/manager/common/tasks.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { createWorld, service, type World } from "./support/world.ts";
 

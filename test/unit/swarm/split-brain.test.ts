@@ -12,9 +12,13 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
-import { SplitDetector } from "../../../src/swarm/manager/split-brain/detector.ts";
-import { summarizeState } from "../../../src/swarm/manager/split-brain/summary.ts";
-import { judgeSplit, type SplitEvidence, type SplitReport } from "../../../src/swarm/manager/split-brain/verdict.ts";
+import { SplitDetector } from "../../../src/swarm/manager/membership/split-brain/detector.ts";
+import { summarizeState } from "../../../src/swarm/manager/membership/split-brain/summary.ts";
+import {
+  judgeSplit,
+  type SplitEvidence,
+  type SplitReport,
+} from "../../../src/swarm/manager/membership/split-brain/verdict.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 import { seedRange } from "../../support/long-form.ts";
 import { random } from "../../support/random.ts";

@@ -6,9 +6,9 @@ import type { AssignmentsMessage } from "#proto/docker/swarmkit/dispatcher_pb.js
 import { NodeSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
-import { managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
-import { AssignmentSet } from "../../../src/swarm/manager/dispatcher/assignments.ts";
-import { StackServices } from "../../../src/swarm/manager/dispatcher/stack-services.ts";
+import { managerPlugin } from "../../../src/swarm/manager/common/tasks.ts";
+import { AssignmentSet } from "../../../src/swarm/manager/serving/dispatcher/assignments.ts";
+import { StackServices } from "../../../src/swarm/manager/serving/dispatcher/stack-services.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";

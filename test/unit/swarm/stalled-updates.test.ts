@@ -15,7 +15,7 @@ import {
   UpdateConfig_UpdateOrder,
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { stateOf } from "../../../src/swarm/manager/common/tasks.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { createWorld, service, type World } from "./support/world.ts";
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createLogger } from "../../../src/base/log.ts";
 import { ConnectionLimiter } from "../../../src/base/net/connection-limiter.ts";
-import { RateLimitedWarning } from "../../../src/swarm/manager/server/unauthenticated-limits.ts";
+import { RateLimitedWarning } from "../../../src/swarm/manager/common/unauthenticated-limits.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 test("connections are limited in total and per address, evicting the oldest of the busiest address", () => {

@@ -8,9 +8,9 @@ import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { heldUnlockKey } from "../../../src/swarm/ca/files.ts";
-import { updatedCluster } from "../../../src/swarm/manager/control/cluster.ts";
-import { unlockKeyOf } from "../../../src/swarm/manager/keys/autolock.ts";
-import { UnlockKeyDelivery } from "../../../src/swarm/manager/keys/unlock-key-delivery.ts";
+import { updatedCluster } from "../../../src/swarm/manager/serving/control/cluster.ts";
+import { unlockKeyOf } from "../../../src/swarm/manager/membership/keys/autolock.ts";
+import { UnlockKeyDelivery } from "../../../src/swarm/manager/membership/keys/unlock-key-delivery.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 

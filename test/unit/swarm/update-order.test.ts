@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Mount_Type } from "#proto/docker/swarmkit/types_pb.js";
-import { createdAt } from "../../../src/swarm/manager/tasks.ts";
+import { createdAt } from "../../../src/swarm/manager/common/tasks.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { createWorld, service } from "./support/world.ts";
 

@@ -16,9 +16,9 @@ import {
   PortConfig_PublishMode,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../../src/base/errors.ts";
-import { AllocatorState } from "../../../src/swarm/manager/allocator/state.ts";
-import { checkNetwork, checkService } from "../../../src/swarm/manager/control/validate.ts";
-import { canEncrypt, skippedNodes } from "../../../src/swarm/manager/overlay/encryption.ts";
+import { AllocatorState } from "../../../src/swarm/manager/deciding/allocator/state.ts";
+import { checkNetwork, checkService } from "../../../src/swarm/manager/deciding/validation/specs.ts";
+import { canEncrypt, skippedNodes } from "../../../src/swarm/manager/deciding/overlay/encryption.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 import { service } from "./support/world.ts";
 

@@ -5,7 +5,7 @@ import { create } from "@bufbuild/protobuf";
 import { ConfigSpecSchema, SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { ConfigReferenceSchema, SecretReferenceSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { forwardEvents } from "../../../src/engine/swarm/events.ts";
-import { contentChanges } from "../../../src/swarm/manager/control/versions.ts";
+import { contentChanges } from "../../../src/swarm/manager/serving/control/versions.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { containerOf, swarmOf } from "./support/changes.ts";
 

@@ -4,7 +4,7 @@ import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NodeSchema, type Service, TwinPairSchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { hasPinRecords, writePins } from "../../../src/swarm/manager/data/pins/records.ts";
+import { hasPinRecords, writePins } from "../../../src/swarm/manager/deciding/data/pins/records.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { force, type Options, scale, swarm, UNPINNED, volume } from "./support/stateful.ts";
 

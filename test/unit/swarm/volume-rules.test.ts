@@ -7,11 +7,11 @@ import { type Service, ServiceSchema, VolumePinSchema, VolumeCopySchema } from "
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { MountSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { volumePerSlot } from "../../../src/cli/deploy/translate/replica-volumes.ts";
-import { recordVolumesWithOptions } from "../../../src/swarm/manager/data/pins/changes.ts";
-import { endDeletedVolume } from "../../../src/swarm/manager/data/pins/deleted-volumes.ts";
-import { pinnedBy } from "../../../src/swarm/manager/data/pins/pinned.ts";
-import { pinnedSources } from "../../../src/swarm/manager/data/pins/pins.ts";
-import { writePins } from "../../../src/swarm/manager/data/pins/records.ts";
+import { recordVolumesWithOptions } from "../../../src/swarm/manager/deciding/data/pins/changes.ts";
+import { endDeletedVolume } from "../../../src/swarm/manager/deciding/data/pins/deleted-volumes.ts";
+import { pinnedBy } from "../../../src/swarm/manager/deciding/data/pins/pinned.ts";
+import { pinnedSources } from "../../../src/swarm/manager/deciding/data/pins/pins.ts";
+import { writePins } from "../../../src/swarm/manager/deciding/data/pins/records.ts";
 import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { encode, versionOf } from "../../../src/swarm/store/objects.ts";

@@ -11,7 +11,7 @@ import {
   wireguardHosts,
   withWireguardTimes,
   wireguardPlugin,
-} from "../../../src/swarm/manager/overlay/wireguard.ts";
+} from "../../../src/swarm/manager/deciding/overlay/wireguard.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 import type { StoreChange } from "../../../src/swarm/store/store.ts";
 import { random } from "../../support/random.ts";

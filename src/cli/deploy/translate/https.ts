@@ -11,7 +11,7 @@ import {
   secretOfClaim,
 } from "../../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
-import { valueAt } from "../../../console/edit.ts";
+import { valueAt } from "../../../console-server/edit.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 
 const domainsIn = ({ source }: ServiceDraft): string[] => domainsOf(source.deploy.labels);

@@ -2,7 +2,7 @@
 import { stringify } from "yaml";
 import { isObject } from "../../../base/collections/object.ts";
 import { printableText } from "../../../base/quoting.ts";
-import { valueAt, withValue } from "../../../console/edit.ts";
+import { valueAt, withValue } from "../../../console-server/edit.ts";
 import type { ServiceDraft, StackDraft, StackFields } from "./draft.ts";
 import { swarmServiceName } from "./inputs.ts";
 import { stackServiceKey } from "../../../base/compose-names.ts";

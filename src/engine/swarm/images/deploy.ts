@@ -17,7 +17,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { shortId } from "../../../base/id.ts";
 import { labelValue } from "../../../base/labels/values.ts";
-import { isLost, isOnNode, stateOf, isScaledToZero, createdAt } from "../../../swarm/manager/tasks.ts";
+import { isLost, isOnNode, stateOf, isScaledToZero, createdAt } from "../../../swarm/manager/common/tasks.ts";
 import { containerOf } from "../../../swarm/specs/image-pin.ts";
 import { nodeNameById } from "../../../swarm/status/names.ts";
 import type { ControlApi } from "../../../swarm/types.ts";

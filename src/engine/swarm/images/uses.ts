@@ -7,10 +7,10 @@ import { memoize } from "../../../base/collections/memo.ts";
 import { digestPattern, normalise, parseReference, repositoryOf } from "../../../base/image-reference.ts";
 import { hasFeature } from "../../../swarm/specs/features.ts";
 import { containerOf, isImmutable } from "../../../swarm/specs/image-pin.ts";
-import { isJob, isOnNode, isOver, stateOf } from "../../../swarm/manager/tasks.ts";
+import { isJob, isOnNode, isOver, stateOf } from "../../../swarm/manager/common/tasks.ts";
 import type { ImageUses } from "./types.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
-import { specsInUse } from "../../../swarm/manager/jobs/record.ts";
+import { specsInUse } from "../../../swarm/manager/deciding/jobs/record.ts";
 
 /** Expands an image name to its full form. Returns an image ID unchanged, and undefined for an invalid reference. */
 export function referenceOf(image: string): string | undefined {

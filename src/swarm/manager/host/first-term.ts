@@ -1,11 +1,11 @@
 /** The writes that a new, upgraded, restored or force-recreated swarm needs before its first leadership term. */
 import { existsSync, rmSync } from "node:fs";
 import type { ObjectStore } from "../../store/store.ts";
-import { markRestored } from "../allocator/holdings.ts";
-import { createFirstObjects } from "../bootstrap.ts";
-import { forgetOtherManagers } from "../leadership/force-new.ts";
-import { migrateBeforeTerm } from "../migrations/migrator.ts";
-import type { ForkRecord } from "../split-brain/fork-record.ts";
+import { markRestored } from "../deciding/allocator/holdings.ts";
+import { createFirstObjects } from "../membership/bootstrap.ts";
+import { forgetOtherManagers } from "../membership/leadership/force-new.ts";
+import { migrateBeforeTerm } from "../deciding/migrations/migrator.ts";
+import type { ForkRecord } from "../membership/split-brain/fork-record.ts";
 import { type ManagerOptions, restoreMarker } from "../types.ts";
 import type { ManagerPeers } from "./peers.ts";
 import type { ManagerTransport } from "./transport.ts";

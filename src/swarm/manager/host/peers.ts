@@ -1,8 +1,8 @@
 /** The IDs and addresses of the swarm's managers. They are available even before the store is open. */
 import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../store/memory.ts";
-import { AddressBook } from "../leadership/address-book.ts";
-import type { OpenStore } from "../store-member.ts";
+import { AddressBook } from "../membership/leadership/address-book.ts";
+import type { OpenStore } from "../membership/store/store-member.ts";
 
 interface Peer {
   readonly nodeId: string;

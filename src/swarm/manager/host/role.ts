@@ -4,13 +4,13 @@
  */
 import { Managers } from "#proto/skein/swarm/managers_pb.js";
 import { unavailable } from "../../../base/errors.ts";
-import { type LeaderServices, startLeaderServices } from "../leader-services.ts";
-import { LeaderLink, leaderAddr } from "../leadership/leader-link.ts";
-import { LeaderPoll } from "../leadership/leader-poll.ts";
-import { Leadership } from "../leadership/leadership.ts";
-import { type LeaveOptions, leaveManagers } from "../leadership/leave.ts";
-import { Members } from "../leadership/members.ts";
-import type { ManagerState } from "../manager-state.ts";
+import { type LeaderServices, startLeaderServices } from "./leader-services.ts";
+import { LeaderLink, leaderAddr } from "../membership/leadership/leader-link.ts";
+import { LeaderPoll } from "../membership/leadership/leader-poll.ts";
+import { Leadership } from "../membership/leadership/leadership.ts";
+import { type LeaveOptions, leaveManagers } from "../membership/leadership/leave.ts";
+import { Members } from "../membership/leadership/members.ts";
+import type { ManagerState } from "./manager-state.ts";
 import type { ManagerOptions } from "../types.ts";
 import type { FirstTerm } from "./first-term.ts";
 import type { ManagerKeys } from "./keys.ts";
@@ -33,7 +33,7 @@ interface Dependencies {
 }
 
 export class ManagerRole {
-  readonly leadership: Leadership;
+  readonly leadership: Leadership<LeaderServices>;
   readonly link: LeaderLink;
   readonly leaderPoll: LeaderPoll;
   readonly #options: Options;

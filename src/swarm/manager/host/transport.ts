@@ -5,11 +5,11 @@ import { sleep } from "../../../base/time/clock.ts";
 import { MANAGER_OU } from "../../ca/certificates.ts";
 import { type NodeCredentials, readCredentials } from "../../ca/files.ts";
 import type { nodeConnection } from "../../ca/transport.ts";
-import type { ProbeLink } from "../leadership/probes.ts";
-import { healthProbe } from "../leadership/store-health.ts";
-import type { Authorizer } from "../server/auth.ts";
-import type { openPort, Port, PortOptions } from "../server/grpc-services.ts";
-import { splitAddress } from "../server/server.ts";
+import type { ProbeLink } from "../membership/leadership/probes.ts";
+import { healthProbe } from "../membership/leadership/store-health.ts";
+import type { Authorizer } from "../common/auth.ts";
+import type { openPort, Port, PortOptions } from "./grpc-services.ts";
+import { splitAddress } from "../serving/server/server.ts";
 import type { ManagerOptions } from "../types.ts";
 
 /** Time to flush the last messages to nodes. */

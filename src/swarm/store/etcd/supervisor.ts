@@ -98,7 +98,7 @@ const CONNECT_MS = 250;
 const ADOPTED_OUTPUT = 16_000;
 /**
  * etcd's quota is 4 GiB for users plus 4 GiB in reserve. The reserve is needed because an etcd that exceeds its quota
- * refuses removals too (see `manager/store-maintenance.ts`).
+ * refuses removals too (see `manager/membership/store/store-maintenance.ts`).
  */
 export const QUOTA_BYTES = 8 * 2 ** 30;
 const STOP_TIMEOUT_MS = 5_000;

@@ -13,15 +13,18 @@ import { NodeStatus_State, NodeStatusSchema, TaskState } from "#proto/docker/swa
 import { sleep } from "../../../../src/base/time/clock.ts";
 import { swarmId } from "../../../../src/base/id.ts";
 import { nullLogger } from "../../../../src/base/log.ts";
-import type { Allocator } from "../../../../src/swarm/manager/allocator/allocator.ts";
-import { withClusterDefaults } from "../../../../src/swarm/manager/bootstrap.ts";
-import { createControl } from "../../../../src/swarm/manager/control/control.ts";
-import { LogBroker } from "../../../../src/swarm/manager/logs/log-broker.ts";
-import { startControlLoops } from "../../../../src/swarm/manager/control-loops.ts";
-import { migrateBeforeTerm } from "../../../../src/swarm/manager/migrations/migrator.ts";
-import { StatusWriter } from "../../../../src/swarm/manager/dispatcher/status.ts";
-import type { CheckStart, FetchImage } from "../../../../src/swarm/manager/orchestrator/fetching/image-fetches.ts";
-import { isDesiredRunning, stateOf } from "../../../../src/swarm/manager/tasks.ts";
+import type { Allocator } from "../../../../src/swarm/manager/deciding/allocator/allocator.ts";
+import { withClusterDefaults } from "../../../../src/swarm/manager/membership/bootstrap.ts";
+import { createControl } from "../../../../src/swarm/manager/serving/control/control.ts";
+import { LogBroker } from "../../../../src/swarm/manager/serving/logs/log-broker.ts";
+import { startControlLoops } from "../../../../src/swarm/manager/host/control-loops.ts";
+import { migrateBeforeTerm } from "../../../../src/swarm/manager/deciding/migrations/migrator.ts";
+import { StatusWriter } from "../../../../src/swarm/manager/serving/dispatcher/status.ts";
+import type {
+  CheckStart,
+  FetchImage,
+} from "../../../../src/swarm/manager/deciding/orchestrator/fetching/image-fetches.ts";
+import { isDesiredRunning, stateOf } from "../../../../src/swarm/manager/common/tasks.ts";
 import { ObjectStore } from "../../../../src/swarm/store/store.ts";
 import type { Transaction } from "../../../../src/swarm/store/transaction.ts";
 import type { ControlApi } from "../../../../src/swarm/types.ts";

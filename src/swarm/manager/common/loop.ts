@@ -1,0 +1,90 @@
+/**
+ * The reconcile loop used throughout the manager. Events only mark the loop; a debounced tick does the work, and ticks
+ * never overlap. A failed tick is logged and retried with exponential backoff.
+ */
+import type { Clock } from "../../../base/time/clock.ts";
+import type { Logger } from "../../../base/log.ts";
+import { backoffDelay } from "../../../base/time/backoff.ts";
+
+interface LoopOptions {
+  readonly name: string;
+  readonly clock: Clock;
+  readonly log: Logger;
+  /** Milliseconds from the first mark to the tick. Marks in between are coalesced. */
+  readonly debounceMs: number;
+  readonly work: () => Promise<void> | void;
+}
+
+const retryBackoff = { firstMs: 100, maxMs: 5_000 };
+const MAX_COOLDOWN_MS = 500;
+
+export class ReconcileLoop {
+  readonly #options: LoopOptions;
+  #timer: (() => void) | undefined;
+  #dueAt = 0;
+  #busy = false;
+  #again = false;
+  #closed = false;
+  #failures = 0;
+  /** The end of the cooldown after the last tick. */
+  #cooldownUntil = 0;
+
+  constructor(options: LoopOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Schedules a tick after the debounce. A slow tick is followed by an equally long cooldown, so that other work can
+   * run.
+   */
+  mark(): void {
+    this.markIn(Math.max(this.#options.debounceMs, this.#cooldownUntil - this.#options.clock.steady()));
+  }
+
+  /** Schedules a tick in `ms`, unless an earlier one is scheduled. */
+  markIn(ms: number): void {
+    if (this.#closed) return;
+    const dueAt = this.#options.clock.steady() + Math.max(0, ms);
+    if (this.#timer) {
+      if (this.#dueAt <= dueAt) return;
+      this.#timer();
+    }
+    this.#dueAt = dueAt;
+    this.#timer = this.#options.clock.after(Math.max(0, ms), () => {
+      this.#timer = undefined;
+      void this.#tick();
+    });
+  }
+
+  close(): void {
+    this.#closed = true;
+    this.#timer?.();
+    this.#timer = undefined;
+  }
+
+  async #tick(): Promise<void> {
+    if (this.#busy) {
+      this.#again = true;
+      return;
+    }
+    this.#busy = true;
+    const started = this.#options.clock.steady();
+    try {
+      await this.#options.work();
+      this.#failures = 0;
+    } catch (error) {
+      if (!this.#closed) {
+        this.#options.log.warn(`${this.#options.name} failed; retrying`, { error });
+        this.markIn(backoffDelay(retryBackoff, this.#failures++, this.#options.clock.random));
+      }
+    } finally {
+      this.#busy = false;
+      const now = this.#options.clock.steady();
+      this.#cooldownUntil = now + Math.min(now - started, MAX_COOLDOWN_MS);
+    }
+    if (this.#again) {
+      this.#again = false;
+      this.mark();
+    }
+  }
+}

@@ -1,0 +1,54 @@
+/** The methods of the control API that concern pins, writers and moves. */
+import { notFound } from "../../../../base/errors.ts";
+import type { Clock } from "../../../../base/time/clock.ts";
+import type { ObjectStore } from "../../../store/store.ts";
+import type { ControlApi } from "../../../types.ts";
+import { repinSlot } from "./copies/repin.ts";
+import { unpinnedData } from "./moves/drain-volumes.ts";
+import { planVolumeMove } from "./moves/plan.ts";
+import { beginReinstate } from "./moves/reinstate.ts";
+import { beginMove, cancelVolumeMove } from "./moves/transitions.ts";
+import { pinService, unpinService } from "./pins/commands.ts";
+import { allPins } from "./pins/records.ts";
+import { releaseSlot } from "./pins/release.ts";
+import { inheritedCommands } from "./pins/remembered.ts";
+import { scalingWait, writerWarnings } from "./writers/warnings.ts";
+
+type DataApi = Pick<
+  ControlApi,
+  | "pins"
+  | "writerWarnings"
+  | "scalingWait"
+  | "pinService"
+  | "unpinService"
+  | "releaseSlot"
+  | "previewVolumeMove"
+  | "unpinnedData"
+  | "createVolumeMove"
+  | "cancelVolumeMove"
+  | "repinSlot"
+  | "restoreOldCopy"
+>;
+
+export const dataApi = (store: ObjectStore, clock: Clock): DataApi => ({
+  pins: () => allPins(store.view),
+  writerWarnings: (before, service) => writerWarnings(before, service, store.view),
+  scalingWait(service) {
+    const inherited = store.view.get("service", service.id) ? {} : inheritedCommands(service, store.view);
+    return scalingWait({ ...service, ...inherited }, store.view);
+  },
+  pinService: async (id, multipleWriters) => {
+    await store.update((tx) => pinService(tx, id, clock.now(), multipleWriters));
+    const service = store.view.get("service", id);
+    if (!service) throw notFound(`service ${id} not found`);
+    return service;
+  },
+  unpinService: (ref) => store.update((tx) => unpinService(tx, ref, clock.now())),
+  releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, clock.now(), hold)),
+  previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
+  unpinnedData: (node) => unpinnedData(node, store.view),
+  createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, clock.now())),
+  cancelVolumeMove: (id) => store.update((tx) => cancelVolumeMove(tx, id)),
+  repinSlot: (request) => store.update((tx) => repinSlot(tx, request, clock.now())),
+  restoreOldCopy: (move) => store.update((tx) => beginReinstate(tx, move, clock.now())),
+});

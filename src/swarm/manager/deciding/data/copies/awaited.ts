@@ -1,0 +1,21 @@
+/**
+ * Makes pinned slots wait until the nodes have reported their volumes. This is needed after the store has lost writes,
+ * as in a restore from a backup: it may have forgotten a volume move, so its pins may be out of date.
+ */
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Reader } from "../../../../store/memory.ts";
+import type { Transaction } from "../../../../store/transaction.ts";
+import { reportsCopies } from "../../../../volumes/copies.ts";
+import { isLost } from "../../../common/tasks.ts";
+import { allPins } from "../pins/records.ts";
+
+export function doubtCopies(tx: Transaction): void {
+  if (allPins(tx).length === 0) return;
+  for (const node of tx.all("node")) tx.update("node", { ...node, copiesAwaited: true });
+}
+
+/** Whether the node's report is still awaited. A node that is down is not waited for, because it may never return. */
+export const isAwaited = (node: Node | undefined): boolean =>
+  node?.copiesAwaited === true && !isLost(node) && reportsCopies(node);
+
+export const awaitedNode = (view: Reader): Node | undefined => view.all("node").find(isAwaited);

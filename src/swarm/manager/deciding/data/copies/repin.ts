@@ -1,0 +1,163 @@
+/**
+ * Implements `skein service repin`, by which the operator states which node has a slot's data. It also accepts or
+ * rejects the generations that nodes claim to have without a proof (`proofs.ts`).
+ */
+import type { Node, VolumePin, Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { conflict, notFound } from "../../../../../base/errors.ts";
+import { taskContainerName } from "../../../../specs/templates.ts";
+import { nameOf, nodeNameOf } from "../../../../status/names.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import type { Transaction } from "../../../../store/transaction.ts";
+import { claimKey, KnownCopies } from "../../../../volumes/copies.ts";
+import { isBindPath, storageName } from "../../../../volumes/storage.ts";
+import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
+import { requirePinRecords } from "../pins/before-migration.ts";
+import { stays, staysByDefault } from "../pins/pinned.ts";
+import { boundBy, placeOfPin, placeOfTask, allows, pinnedSources, storedPins, withPins } from "../pins/pins.ts";
+import { isLost, stateOf, isDesiredRunning, isOnNode } from "../../../common/tasks.ts";
+import { allMoves, blocksAccess } from "../moves/record.ts";
+import { allPins, writePins } from "../pins/records.ts";
+import { rememberReleased } from "../pins/release.ts";
+import { bindingOf } from "../placement/binding.ts";
+import { pinnedAt, relocatePins, siteOf } from "./follow.ts";
+import type { RepinRequest } from "../../../../types.ts";
+import { swarmId } from "../../../../../base/id.ts";
+import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { renewStartChecks } from "../pins/start-checks.ts";
+import { withUnanswered } from "../placement/late-answers.ts";
+
+export function repinSlot(tx: Transaction, { serviceId, slot, nodeId, force }: RepinRequest, wall: number): void {
+  const service = tx.get("service", serviceId);
+  const target = tx.get("node", nodeId);
+  if (!service) throw notFound(`service ${serviceId} not found`);
+  if (!target) throw notFound(`node ${nodeId} not found`);
+  if (isLost(target)) throw conflict(`node ${nodeNameOf(target)} is down`);
+  if (staysByDefault(service)) requirePinRecords(tx);
+  const pins = allPins(tx);
+  const bound = stays(service) ? boundBy(pins, nameOf(service), nextTaskOf(service, slot)).flat() : [];
+  const own = bound.filter((pin) => pin.serviceName === nameOf(service) && pin.slot === slot && !pin.provisional);
+  if (own.length === 0) {
+    chooseFirstNode(tx, service, slot, target, force);
+    return;
+  }
+  const known = new KnownCopies(tx.all("node"), pins);
+  const chosen = own.filter((pin) => pin.nodeId !== nodeId || pin.displaced);
+  // The slots that share a volume share its node, and so do a service's replicas that share a bind mount.
+  const isShared = (a: VolumePin, b: VolumePin) =>
+    siteOf(a) === siteOf(b) && a.dataId === b.dataId && (!isBindPath(a.source) || a.serviceName === b.serviceName);
+  const next = pins.map((pin) => {
+    if (!own.some((slotPin) => isShared(slotPin, pin))) return pin;
+    const claims = known.claimsAgainst(pin);
+    const rejectedClaims = claims.filter(({ node }) => node.id !== nodeId).map(claimKey);
+    if (!chosen.some((chosenPin) => isShared(chosenPin, pin)))
+      return claims.length > 0 ? { ...pin, rejectedClaims } : pin;
+    const accepted = claims.find(({ node, copy }) => node.id === nodeId && !copy.tombstone)?.copy;
+    const isNewer = accepted !== undefined && accepted.generation > pin.generation;
+    checkSource(pin, isNewer, force, known, tx);
+    const generationFloor = Math.max(pin.generationFloor, pin.generation);
+    const there = { ...pinnedAt(pin, nodeId, nodeNameOf(target)), rejectedClaims, generationFloor };
+    if (isNewer) return { ...there, generation: accepted.generation, commitId: "", cloneNodeIds: [] };
+    const copies = known.newestOf(pin).map(({ node }) => node.id);
+    if (accepted || copies.includes(nodeId)) {
+      return { ...there, cloneNodeIds: [...new Set([...pin.cloneNodeIds, ...copies])].filter((id) => id !== nodeId) };
+    }
+    checkOtherData(pin, target, force, known, tx);
+    return { ...there, dataId: "", generation: 0, commitId: "", cloneNodeIds: [], staleNodeId: "" };
+  });
+  const hasChanged = next.some((pin, at) => pin !== pins[at]);
+  if (hasChanged) relocatePins(tx, next, wall);
+  if (chosen.length > 0) {
+    // Without --force, keep the node's record of the files: a host that has rejoined may not have mounted its disk yet.
+    if (force) resetRecords(tx, chosen, nodeId);
+    rememberReleased(tx, chosen);
+    return;
+  }
+  const tasks = tx.tasksOfService(serviceId).filter((task) => task.slot === slot && isDesiredRunning(task));
+  if (force) resetRecords(tx, own, nodeId);
+  else if (!hasChanged && tasks.some(({ status }) => status?.held && status.err.startsWith("waiting for its files"))) {
+    throw conflict(
+      `${nodeNameOf(target)} lacks the files of ${nameOf(service)}.${slot}: add --force to start without them`,
+    );
+  }
+}
+
+/** Makes the node forget what it has seen in the directories of these pins, and accept what is there now. */
+function resetRecords(tx: Transaction, pins: readonly VolumePin[], nodeId: string): void {
+  const sources = new Set(pins.map(({ source }) => source));
+  const checkId = swarmId();
+  const reset = (pin: VolumePin) => (pin.nodeId === nodeId && sources.has(pin.source) ? { ...pin, checkId } : pin);
+  writePins(tx, allPins(tx).map(reset));
+  const users = tx.tasksOfNode(nodeId).filter((task) => pinnedSources(task).some((source) => sources.has(source)));
+  renewStartChecks(tx, users);
+}
+
+/** Pins a slot that waits for its first node. */
+function chooseFirstNode(tx: Transaction, service: Service, slot: bigint, target: Node, force: boolean): void {
+  const name = nameOf(service);
+  const task = tx.tasksOfService(service.id).find((other) => other.slot === slot && isDesiredRunning(other));
+  if (!stays(service) || !task || pinnedSources(task).length === 0)
+    throw conflict(`${name}.${slot} is not pinned to a node`);
+  if (isOnNode(task)) {
+    if (task.nodeId !== target.id)
+      throw conflict(`${name}.${slot} is already starting on ${nodeNameOf(tx.get("node", task.nodeId))}`);
+    // The task may have followed another service's pin to a directory that has lost its files.
+    if (force) resetRecords(tx, boundBy(allPins(tx), name, task).flat(), target.id);
+    return;
+  }
+  const isOwn = (pin: VolumePin) => pin.serviceName === name && pin.slot === slot && pin.provisional;
+  const others = storedPins(tx).filter((pin) => !isOwn(pin));
+  if (!allows(bindingOf(task, service, others, tx).bound, target)) {
+    throw conflict(
+      `${name}.${slot} follows the pin of another service or replica that uses its volume: repin that one`,
+    );
+  }
+  if (!meets(target, constraintsOf(task.spec) ?? [])) {
+    throw conflict(`node ${nodeNameOf(target)} does not meet the constraints of ${name}`);
+  }
+  const pins = withPins(others, service, task, target);
+  const known = new KnownCopies(tx.all("node"), others);
+  writePins(tx, others);
+  for (const pin of pins.filter(isOwn)) checkOtherData(pin, target, force, known, tx);
+  writePins(
+    tx,
+    withUnanswered(pins, name, task, tx.all("node").filter(isLost)).map((pin) =>
+      isOwn(pin) ? { ...pin, chosen: true } : pin,
+    ),
+  );
+}
+
+function checkSource(pin: VolumePin, isOutdated: boolean, force: boolean, known: KnownCopies, view: Reader): void {
+  const storage = storageName(pin.source);
+  if (allMoves(view).some((move) => blocksAccess(move, [pin.source]))) {
+    throw conflict(`a move, backup or restore of ${storage} has not ended`);
+  }
+  if (isOutdated || pin.displaced || isLost(view.get("node", pin.nodeId))) return;
+  const running = view
+    .tasksOfNode(pin.nodeId)
+    .find((task) => stateOf(task) === TaskState.RUNNING && placeOfTask(task, view) === placeOfPin(pin));
+  if ((running || !force) && known.on(pin.nodeId, pin.source)?.status === "current") {
+    throw conflict(
+      `${pin.hostname} is up and has the current copy of ${storage}: use 'skein service move'. ` +
+        `To use the other node's volume instead, run 'skein service stop ${pin.serviceName}', and add --force`,
+    );
+  }
+  if (running) throw conflict(`task ${taskContainerName(running)} is running with ${storage} on ${pin.hostname}`);
+}
+
+/** Throws if the target's volume may have different data. Call this if the target has not reported the pin's data. */
+function checkOtherData(pin: VolumePin, target: Node, force: boolean, known: KnownCopies, view: Reader): void {
+  if (isBindPath(pin.source)) return;
+  const volume = `volume ${pin.source} on ${nodeNameOf(target)}`;
+  if (known.on(target.id, pin.source)?.status === "superseded") {
+    throw conflict(`${volume} is superseded: once it is an old copy, 'skein old-copy restore' makes it current`);
+  }
+  const owner = allPins(view).find(
+    (otherPin) => otherPin.nodeId === target.id && otherPin.source === pin.source && !otherPin.displaced,
+  );
+  if (force || (pin.dataId === "" && !owner)) return;
+  const doubt = owner
+    ? `has the data of ${owner.serviceName}.${owner.slot}`
+    : `is not known to have the data of ${pin.serviceName}.${pin.slot}`;
+  throw conflict(`${volume} ${doubt}: add --force to use it anyway`);
+}

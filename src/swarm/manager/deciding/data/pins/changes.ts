@@ -1,0 +1,166 @@
+/** Keeps pins, groups and the lists of writers in step with services, tasks and nodes, in the transaction that changes those. */
+import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { memoize } from "../../../../../base/collections/memo.ts";
+import { nameOf } from "../../../../status/names.ts";
+import { versionOf } from "../../../../store/objects.ts";
+import type { Transaction } from "../../../../store/transaction.ts";
+import { mountsOf, pinnableStorageOf } from "../../../../volumes/storage.ts";
+import { evict } from "../../orchestrator/evict.ts";
+import { isDesiredRunning, isJob, isOnNode, isScaledToZero, stateOf } from "../../../common/tasks.ts";
+import { isHeldPin } from "../moves/access-site.ts";
+import { becomePredecessor } from "../placement/predecessor.ts";
+import { admitWriter, editWriters } from "../writers/admission.ts";
+import { replicasOf, slotModels, writtenStorage } from "../writers/programs.ts";
+import { endSingleReplica, hasWrittenData } from "../writers/replicas.ts";
+import { changedReaders } from "./groups.ts";
+import { recordHostnames } from "./host-names.ts";
+import { gainsPin, storeWithPins } from "./in-place.ts";
+import { adoptEarlierPins, passOnPins } from "./inheritance.ts";
+import { modelTask, plainVolumes, stays, staysByDefault, staysByRequest } from "./pinned.ts";
+import { confirmsPins, pinnedSources, pinsOfName, placeOfPin, placeOfTask, MAX_LEFTOVER_PINS } from "./pins.ts";
+import { allPins, hasPinRecords, pinRecordOf, writePins } from "./records.ts";
+import { inheritPin, rememberPin } from "./remembered.ts";
+import { renewStartChecks } from "./start-checks.ts";
+
+export function storeNewService(tx: Transaction, service: Service, wall: number): void {
+  const stored = tx.create("service", { ...service, ...inheritPin(tx, service) });
+  if (pinnedSources(modelTask(stored)).length === 0 && pinsOfName(nameOf(stored), tx).length === 0) return;
+  updateReaders(tx, wall);
+  const current = tx.get("service", stored.id) ?? stored;
+  adoptEarlierPins(tx, current);
+  admitInRequest(tx, current, wall);
+}
+
+/** Stores a changed service. A task that was about to start away from a new pin is replaced. */
+export function writeService(tx: Transaction, before: Service, after: Service, wall: number): void {
+  storeWithChecks(tx, before, after, wall);
+  if ([before, after].every((service) => pinnedSources(modelTask(service)).length === 0)) return;
+  updateReaders(tx, wall);
+  admitInRequest(tx, tx.get("service", after.id) ?? after, wall);
+}
+
+function storeWithChecks(tx: Transaction, before: Service, after: Service, wall: number): void {
+  storeWithPins(tx, before, after);
+  // A waiting task that is about to be scaled away keeps its check, or it would start just before it is removed.
+  const keepsChecks = (service: Service) => stays(service) || isScaledToZero(service);
+  const isNew = gainsPin(before, after, tx);
+  if (stays(after) ? isNew : keepsChecks(before) && !keepsChecks(after))
+    renewStartChecks(tx, tx.tasksOfService(after.id));
+  if (isNew) for (const task of tx.tasksOfService(after.id)) evictIfAwayFromPins(tx, task, wall);
+}
+
+function updateReaders(tx: Transaction, wall: number): void {
+  for (const { id, readsPinnedVolume } of hasPinRecords(tx) ? changedReaders(tx.all("service"), tx) : []) {
+    const before = tx.get("service", id);
+    if (before) storeWithChecks(tx, before, { ...before, readsPinnedVolume }, wall);
+  }
+}
+
+function admitInRequest(tx: Transaction, service: Service, wall: number): void {
+  if (!hasPinRecords(tx) || !stays(service) || isScaledToZero(service)) return;
+  for (const task of slotModels(service)) admitWriter(tx, task, service, wall);
+  if (replicasOf(service) > 1) endSingleReplica(tx, service, (record) => !hasWrittenData(record));
+}
+
+export function removeServiceWithData(tx: Transaction, service: Service, wall: number): void {
+  tx.remove("service", service.id);
+  rememberPin(tx, service);
+  passOnPins(tx, service);
+  editWriters(tx, nameOf(service), (writer) => writer);
+  if (pinsOfName(nameOf(service), tx).length > 0) dropLeftoverPins(tx);
+  if (pinnedSources(modelTask(service)).length > 0) updateReaders(tx, wall);
+}
+
+/** A removed service's pins end with their node, or when too many later ones are left over. */
+export function dropLeftoverPins(tx: Transaction): void {
+  const leftover = allPins(tx).filter(({ serviceName }) => !tx.byName("service", serviceName));
+  const ended = new Set(leftover.filter((pin) => !isHeldPin(pin) && !tx.get("node", pin.nodeId)));
+  if (leftover.length > MAX_LEFTOVER_PINS) {
+    const changedAt = memoize(({ source }: VolumePin) => Number(versionOf(pinRecordOf(source, tx))));
+    for (const pin of leftover.sort((a, b) => changedAt(b) - changedAt(a)).slice(MAX_LEFTOVER_PINS)) ended.add(pin);
+  }
+  writePins(
+    tx,
+    allPins(tx).filter((pin) => !ended.has(pin)),
+  );
+}
+
+/** Call this in the transaction that stores a task's status, because the task may be deleted right after it. */
+export function recordTaskStatus(tx: Transaction, before: Task, task: Task, wall: number): void {
+  if (mountsOf(task).length === 0) return;
+  recordVolumesWithOptions(tx, task.serviceId, task.status?.mounts?.volumesWithOptions ?? [], wall);
+  confirmPins(tx, task);
+  endOutdatedPins(tx, task);
+  becomePredecessor(tx, before, task);
+  recordHostnames(tx, task.serviceId);
+  // A successor may have been on its way to another node when the store was migrated.
+  if (stateOf(before) < TaskState.RUNNING) evictIfAwayFromPins(tx, task, wall, before);
+}
+
+/** A service whose pin is off has started on another node, so its earlier pins no longer say where its data is. */
+function endOutdatedPins(tx: Transaction, task: Task): void {
+  const service = tx.get("service", task.serviceId);
+  if (!service || stays(service) || !confirmsPins(task)) return;
+  const written = writtenStorage(task).map(({ source }) => source);
+  const outdated = pinsOfName(nameOf(service), tx).filter(
+    (pin) => pin.slot === task.slot && pin.nodeId !== task.nodeId && !isHeldPin(pin) && written.includes(pin.source),
+  );
+  if (outdated.length > 0)
+    writePins(
+      tx,
+      allPins(tx).filter((pin) => !outdated.includes(pin)),
+    );
+}
+
+/** Takes volumes out of a service's default pin, because they are not the plain ones that its spec suggests. */
+export function recordVolumesWithOptions(tx: Transaction, id: string, volumes: readonly string[], wall: number): void {
+  const before = volumes.length > 0 ? tx.get("service", id) : undefined;
+  const plain = before ? plainVolumes(modelTask(before), before).map(({ mount }) => mount.source) : [];
+  const added = [...new Set(plain)].filter((source) => volumes.includes(source));
+  if (!before || added.length === 0) return;
+  const after = { ...before, volumesWithOptions: [...before.volumesWithOptions, ...added] };
+  if (staysByDefault(before)) {
+    const storage = [...slotModels(before), ...tx.tasksOfService(id)].flatMap(pinnableStorageOf);
+    const sources = new Set(storage.flatMap(({ source, mount }) => (added.includes(mount.source) ? source : [])));
+    writePins(
+      tx,
+      allPins(tx).filter((pin) => pin.serviceName !== nameOf(before) || !sources.has(pin.source)),
+    );
+    editWriters(tx, nameOf(before), (writer, { source }) => (sources.has(source) ? [] : writer));
+  }
+  storeWithChecks(tx, before, after, wall);
+  updateReaders(tx, wall);
+}
+
+/** `seen` is the task before its latest report. One that serves already is left alone. */
+function evictIfAwayFromPins(tx: Transaction, task: Task, wall: number, seen = task): void {
+  const service = tx.get("service", task.serviceId);
+  if (!service || !stays(service) || isJob(service) || !(hasPinRecords(tx) || staysByRequest(service))) return;
+  if (!isDesiredRunning(task) || !isOnNode(task) || stateOf(seen) === TaskState.RUNNING) return;
+  const sources = pinnedSources(task);
+  const pins = pinsOfName(nameOf(service), tx).filter((pin) => pin.slot === task.slot && sources.includes(pin.source));
+  const stored = tx.get("task", task.id);
+  if (stored && pins.length > 0 && pins.every(({ nodeId }) => nodeId !== task.nodeId))
+    evict(tx, stored, "eviction", wall);
+}
+
+/**
+ * Makes the provisional pins of a task that has started permanent, except for sources that turned out to be sockets.
+ */
+function confirmPins(tx: Transaction, task: Task): void {
+  const declared = confirmsPins(task) ? pinnedSources({ ...task, status: undefined }) : [];
+  if (declared.length === 0) return;
+  const pins = allPins(tx);
+  const place = placeOfTask(task, tx);
+  // Late reports from a removed service's tasks must not confirm the pins of a new service with the same name.
+  const isUnused = (pin: VolumePin) => pin.provisional || (pin.predatesService && tx.get("service", task.serviceId));
+  const own = pins.filter((pin) => isUnused(pin) && declared.includes(pin.source) && placeOfPin(pin) === place);
+  if (own.length === 0) return;
+  const confirm = (pin: VolumePin) =>
+    pinnedSources(task).includes(pin.source) ? { ...pin, provisional: false, predatesService: false } : [];
+  writePins(
+    tx,
+    pins.flatMap((pin) => (own.includes(pin) ? confirm(pin) : pin)),
+  );
+}

@@ -1,0 +1,69 @@
+/**
+ * Services that share a volume are one group, with its readers and with those that share their other volumes. This
+ * module is pure.
+ */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { memoizeList } from "../../../../../base/collections/memo.ts";
+import { servicesNamedBy } from "../../../../specs/start-order.ts";
+import { nameOf } from "../../../../status/names.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import { type TaskStorage, isBindPath } from "../../../../volumes/storage.ts";
+import { writeClaimsOf } from "../writers/programs.ts";
+import { canBePinned, coveredStorage, modelTask, plainVolumes, writesPlainVolume } from "./pinned.ts";
+import { pinRecordOf } from "./records.ts";
+
+/** The volumes that the service's pin covers. Bind mounts join no group: unrelated services mount the same paths. */
+export const groupVolumes = (task: Task, service: Service): TaskStorage[] =>
+  coveredStorage(task, service).filter(({ source }) => !isBindPath(source));
+
+const usersByVolume = memoizeList((services: readonly Service[]) => {
+  const uses = services.flatMap((service) =>
+    groupVolumes(modelTask(service), service).map(({ source }) => ({ source, service })),
+  );
+  return Map.groupBy(uses, ({ source }) => source);
+});
+
+/** The other pinned services of the group. */
+export function groupMembers(service: Service, view: Reader): Service[] {
+  const users = usersByVolume(view.all("service"));
+  const group = new Map([[service.id, service]]);
+  const seen = new Set<string>();
+  for (const member of group.values()) {
+    for (const { source } of groupVolumes(modelTask(member), member)) {
+      if (seen.has(source)) continue;
+      seen.add(source);
+      for (const { service: user } of users.get(source) ?? []) if (!group.has(user.id)) group.set(user.id, user);
+    }
+  }
+  return [...group.values()].slice(1);
+}
+
+/** The services of the same file that share volumes with this one, as `skein deploy` declares them. */
+export const peerNames = ({ spec }: Service): string[] => servicesNamedBy(spec, "skein.volume.peers");
+
+export const arePeers = (first: Service, second: Service): boolean =>
+  peerNames(first).includes(nameOf(second)) || peerNames(second).includes(nameOf(first));
+
+/**
+ * Returns the services whose `readsPinnedVolume` is out of date, with the right value. A volume whose writer was removed
+ * still counts, because its data is where the pins say.
+ */
+export function changedReaders(services: readonly Service[], view: Reader): Service[] {
+  const writers = Map.groupBy(
+    services
+      .filter(canBePinned)
+      .flatMap((service) => writeClaimsOf(modelTask(service)).map(({ source }) => ({ source, service }))),
+    ({ source }) => source,
+  );
+  const isPinned = ({ source }: TaskStorage) =>
+    writers
+      .get(source)
+      ?.some(({ service }) => coveredStorage(modelTask(service), service).some((own) => own.source === source)) ??
+    pinRecordOf(source, view).writers.length > 0;
+  return services.flatMap((service) => {
+    const task = modelTask(service);
+    const readsPinnedVolume =
+      canBePinned(service) && !writesPlainVolume(task, service) && plainVolumes(task, service).some(isPinned);
+    return readsPinnedVolume === service.readsPinnedVolume ? [] : { ...service, readsPinnedVolume };
+  });
+}

@@ -1,0 +1,190 @@
+/**
+ * A pin records the node on which a slot has a volume or a bind mount (its "source"), so that the slot's tasks run only
+ * there. Pins refer to volumes and services by name, so they outlast tasks, services, nodes and leaders. This module is
+ * pure.
+ *
+ * A pin is provisional from a task's assignment until it has started, so that services which share a volume are placed
+ * together.
+ */
+import { create } from "@bufbuild/protobuf";
+import {
+  type Node,
+  type Service,
+  type Task,
+  type VolumeIdentity,
+  VolumeIdentitySchema,
+  type VolumePin,
+  VolumePinSchema,
+  NodeSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { memoize } from "../../../../../base/collections/memo.ts";
+import { labelValue } from "../../../../../base/labels/values.ts";
+import { nameOf } from "../../../../status/names.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf } from "../../../../volumes/storage.ts";
+import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { isDesiredRunning, isLost, isOnNode, hasStarted } from "../../../common/tasks.ts";
+import { coveredStorage, stays } from "./pinned.ts";
+import { allPins } from "./records.ts";
+
+export const placeOfPin = (pin: Pick<VolumePin, "nodeId" | "slot" | "serviceName">): string =>
+  `${pin.nodeId} ${pin.slot} ${pin.serviceName}`;
+
+/** Equal to `placeOfPin` for the pins of a task's slot on its node. The service may have been renamed or removed. */
+export function placeOfTask({ nodeId, slot, serviceId, serviceAnnotations }: Task, view: Reader): string {
+  const annotations = view.get("service", serviceId)?.spec?.annotations ?? serviceAnnotations;
+  return placeOfPin({ nodeId, slot, serviceName: annotations?.name ?? "" });
+}
+
+/** The pins in force. A provisional one lapses when its task has ended or was lost without starting. */
+export function storedPins(view: Reader): readonly VolumePin[] {
+  const pins = allPins(view);
+  const claims = (task: Task) =>
+    hasStarted(task) || (isOnNode(task) && (isDesiredRunning(task) || !isLost(view.get("node", task.nodeId))));
+  const nodeIds = new Set(pins.flatMap((pin) => (pin.provisional ? pin.nodeId : [])));
+  const tasks = [...nodeIds].flatMap((id) => view.tasksOfNode(id).filter(claims));
+  const claimed = new Set(tasks.map((task) => placeOfTask(task, view)));
+  const kept = pins.filter((pin) => !pin.provisional || pin.chosen || claimed.has(placeOfPin(pin)));
+  return kept.length === pins.length ? pins : kept;
+}
+
+export const pinnedSources = (task: Task): string[] => pinnableStorageOf(task).map(({ source }) => source);
+
+/** Whether a task's process is known to have run. In STARTING, the container may yet fail to start. */
+export const confirmsPins = (task: Task): boolean => hasStarted(task) && task.status?.state !== TaskState.STARTING;
+
+/**
+ * The volumes that must already exist when the task starts, because they have been used on this node. A volume with a
+ * `device` option is left out: its data is stored elsewhere, so it can be recreated.
+ */
+export const requiredVolumes = (pins: readonly VolumePin[], task: Task, nodeId: string): string[] =>
+  pinnableStorageOf(task)
+    .filter(({ isLocalVolume, mount }) => (isLocalVolume && deviceOf(mount) === "") || isPluginVolume(mount))
+    .filter(({ source }) => pins.some((pin) => pin.source === source && pin.nodeId === nodeId && !pin.provisional))
+    .map(({ mount }) => mount.source);
+
+/** Whether the service was the first to use the volume that has these pins, or has inherited it. */
+export const ownsVolume = (pins: readonly VolumePin[], name: string): boolean =>
+  pins[0]?.serviceName === name || pins.some((pin) => pin.inherited && pin.serviceName === name);
+
+/**
+ * The pins that bind a slot for one source; any of their nodes will do. The service that first used a volume places its
+ * replicas freely (but see `boundBy`), since each node has a volume of that name. Other services follow it. Bind mounts
+ * are not followed: unrelated services mount the same socket or log directory.
+ */
+function pinsOf(pins: readonly VolumePin[], name: string, slot: bigint, source: string): VolumePin[] {
+  const all = pins.filter((pin) => pin.source === source);
+  const own = all.filter((pin) => pin.serviceName === name && pin.slot === slot);
+  if (own.length > 0 || isBindPath(source) || ownsVolume(all, name)) return own;
+  const sameSlot = all.find((pin) => pin.slot === slot);
+  return sameSlot ? [sameSlot] : all;
+}
+
+export const sharesVolumesWithReplicas = ({ serviceAnnotations }: Task): boolean =>
+  labelValue(serviceAnnotations?.labels, "skein.replica.volumes") === "shared";
+
+/** The pin of the service's lowest slot for a source, if it has any. */
+const firstReplicaPin = (pins: readonly VolumePin[], name: string, source: string): VolumePin[] =>
+  pins
+    .filter((pin) => pin.source === source && pin.serviceName === name)
+    .sort((a, b) => Number(a.slot - b.slot))
+    .slice(0, 1);
+
+/**
+ * The pins that restrict where the task may run, as one list for each of its pinned sources. A slot that has data of
+ * its own does not follow another replica, which may be on another node.
+ */
+export function boundBy(pins: readonly VolumePin[], name: string, task: Task): VolumePin[][] {
+  const storage = pinnableStorageOf(task);
+  const bound = storage.map(({ source }) => pinsOf(pins, name, task.slot, source));
+  const follows =
+    sharesVolumesWithReplicas(task) && !bound.flat().some((pin) => pin.serviceName === name && pin.slot === task.slot);
+  return storage
+    .map(({ source, isLocalVolume }, at) => {
+      const first = follows && isLocalVolume ? firstReplicaPin(pins, name, source) : [];
+      return first.length > 0 ? first : (bound[at] ?? []);
+    })
+    .filter((found) => found.length > 0);
+}
+
+/** Whether the node has every source in `bound`, which is a result of `boundBy`. */
+export const allows = (bound: readonly VolumePin[][], node: Node): boolean =>
+  bound.every((pins) => pins.some(({ nodeId, displaced }) => nodeId === node.id && !displaced));
+
+/** The generations that the task's volumes must have on this node. */
+export const requiredData = (bound: readonly VolumePin[][], nodeId: string): VolumeIdentity[] =>
+  bound.flatMap((pins) => {
+    const pin = pins.find((candidate) => candidate.nodeId === nodeId && candidate.dataId !== "");
+    return pin
+      ? create(VolumeIdentitySchema, { name: pin.source, dataId: pin.dataId, generation: pin.generation })
+      : [];
+  });
+
+/** The pins with this task's slot pinned to `node`; the same array if it already is. */
+export function withPins(
+  pins: readonly VolumePin[],
+  service: Service,
+  task: Task,
+  node: Node,
+  fields: Partial<Pick<VolumePin, "provisional" | "precedes">> = {},
+  onlySources?: readonly string[],
+): readonly VolumePin[] {
+  const serviceName = nameOf(service);
+  const { slot } = task;
+  let result = pins;
+  for (const { source } of coveredStorage(task, service)) {
+    if (onlySources && !onlySources.includes(source)) continue;
+    const at = result.findIndex((pin) => pin.source === source && pin.serviceName === serviceName && pin.slot === slot);
+    if (result[at]?.nodeId === node.id) continue;
+    const pin = create(VolumePinSchema, {
+      source,
+      serviceName,
+      slot,
+      nodeId: node.id,
+      hostname: node.description?.hostname ?? "",
+      provisional: !confirmsPins(task),
+      checkId: result.find((other) => other.source === source && other.nodeId === node.id)?.checkId ?? task.id,
+      ...fields,
+    });
+    result = at < 0 ? [...result, pin] : result.with(at, pin);
+  }
+  return result;
+}
+
+export const pinsByService = memoize((pins: readonly VolumePin[]) => Map.groupBy(pins, (pin) => pin.serviceName));
+
+export const pinsOfName = (name: string, view: Reader): readonly VolumePin[] =>
+  pinsByService(allPins(view)).get(name) ?? [];
+
+/** The slots that a pinned service fills before the others, and removes after them. The rest count from 1. */
+export function precedingSlots(service: Service, view: Reader): bigint[] {
+  const pins = stays(service) ? pinsOfName(nameOf(service), view) : [];
+  return [...new Set(pins.flatMap((pin) => (pin.precedes ? pin.slot : [])))].sort((a, b) => Number(a - b));
+}
+
+export const hasEverStarted = (service: Service, view: Reader): boolean =>
+  pinsOfName(nameOf(service), view).some((pin) => !pin.provisional && !pin.predatesService) ||
+  view.tasksOfService(service.id).some((task) => task.predecessor || (hasStarted(task) && !task.status?.held));
+
+/** Whether a task's constraints keep it off a pin's node. Of a removed node, only the ID and the host name are known. */
+export function excludesNode(task: Task, { nodeId, hostname }: Pick<VolumePin, "nodeId" | "hostname">, view: Reader) {
+  const constraints = constraintsOf(task.spec) ?? [];
+  const node = view.get("node", nodeId);
+  if (node) return !meets(node, constraints);
+  const byName = constraints.filter(({ key }) => /^node\.(id|hostname)$/i.test(key));
+  return nodeId !== "" && !meets(create(NodeSchema, { id: nodeId, description: { hostname } }), byName);
+}
+
+/** Pins name their service, so they must follow a rename. */
+export function renamedPins(pins: readonly VolumePin[], before: Service, after: Service): readonly VolumePin[] {
+  const oldName = nameOf(before);
+  const name = nameOf(after);
+  if (oldName === name || !stays(after) || !pins.some((pin) => pin.serviceName === oldName)) return pins;
+  return pins
+    .filter((pin) => pin.serviceName !== name)
+    .map((pin) => (pin.serviceName === oldName ? { ...pin, serviceName: name } : pin));
+}
+
+/** Limits the pins that outlast their services. */
+export const MAX_LEFTOVER_PINS = 5_000;

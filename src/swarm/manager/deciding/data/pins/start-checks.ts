@@ -1,0 +1,124 @@
+/**
+ * Builds the check that a node runs before it starts a pinned task. The node keeps a record of each pinned directory,
+ * and so notices one that has lost its files, for example because its disk is not mounted.
+ */
+import { posix } from "node:path";
+import { create } from "@bufbuild/protobuf";
+import {
+  type Node,
+  type PinnedDirectory,
+  PinnedDirectorySchema,
+  type PossibleTwin,
+  PossibleTwinSchema,
+  type Service,
+  type StartCheck,
+  StartCheckSchema,
+  type Task,
+  type VolumePin,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import { Mount_BindOptions_Propagation, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { nameOf } from "../../../../status/names.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import type { Transaction } from "../../../../store/transaction.ts";
+import {
+  deviceOf,
+  expandedSource,
+  isBindPath,
+  pinnableStorageOf,
+  type TaskStorage,
+} from "../../../../volumes/storage.ts";
+import { isDesiredRunning, isOnNode, stateOf } from "../../../common/tasks.ts";
+import { referenceTo } from "../copies/advice.ts";
+import { possibleWriters } from "../writers/aliases.ts";
+import { mustWriteAlone, stays } from "./pinned.ts";
+import { hasEverStarted } from "./pins.ts";
+import { allPins } from "./records.ts";
+
+/** Bounds a task on a node with many databases of one image. Those that would hold the task are never left out. */
+const MAX_NEAR_TWINS = 16;
+
+function directoryOnNode(task: Task, node: Node, { source, mount }: TaskStorage, checkId = ""): PinnedDirectory {
+  const expand = (text: string) => expandedSource({ ...task, nodeId: node.id }, text, node.description);
+  const { nonrecursive = false, propagation = Mount_BindOptions_Propagation.RPRIVATE } = mount.bindOptions ?? {};
+  return create(PinnedDirectorySchema, {
+    source: isBindPath(source) ? posix.resolve("/", expand(mount.source)) : expand(mount.source),
+    device: expand(deviceOf(mount)),
+    checkId,
+    ignoresSubmounts: nonrecursive || propagation > Mount_BindOptions_Propagation.PRIVATE,
+  });
+}
+
+/** Returns the task's pinned directories as the node names them. The slots that share one also share its record. */
+export function pinnedDirectories(task: Task, node: Node, pins: readonly VolumePin[]): PinnedDirectory[] {
+  return pinnableStorageOf(task).flatMap((storage) => {
+    const pin = pins.find(({ source, nodeId }) => source === storage.source && nodeId === node.id);
+    return pin ? directoryOnNode(task, node, storage, pin.checkId) : [];
+  });
+}
+
+export function possibleTwins(task: Task, service: Service, node: Node, view: Reader): PossibleTwin[] {
+  const writers = possibleWriters(task, service, node.id, view).sort((a, b) => a.message.localeCompare(b.message));
+  const near = writers.filter(({ holds }) => !holds).slice(0, MAX_NEAR_TWINS);
+  return [...writers.filter(({ holds }) => holds), ...near].map(({ other, own, theirs, holds, message }) =>
+    create(PossibleTwinSchema, {
+      serviceId: other.serviceId,
+      own: directoryOnNode(task, node, own),
+      other: directoryOnNode(other, node, theirs),
+      ownSubpath: own.mount.volumeOptions?.subpath ?? "",
+      otherSubpath: theirs.mount.volumeOptions?.subpath ?? "",
+      holds,
+      message,
+    }),
+  );
+}
+
+function hasOnlyProvisionalPins(task: Task, node: Node, pins: readonly VolumePin[]): boolean {
+  const sources = pinnableStorageOf(task).map(({ source }) => source);
+  const name = task.serviceAnnotations?.name;
+  const own = pins.filter(
+    (pin) =>
+      pin.serviceName === name && pin.slot === task.slot && pin.nodeId === node.id && sources.includes(pin.source),
+  );
+  return own.length > 0 && own.every(({ provisional }) => provisional);
+}
+
+export const startCheckFor = (task: Task, service: Service, node: Node, view: Reader): StartCheck =>
+  create(StartCheckSchema, {
+    directories: pinnedDirectories(task, node, allPins(view)),
+    possibleTwins: possibleTwins(task, service, node, view),
+    needsSingleWriter: mustWriteAlone(task, service),
+    isProvisional: hasOnlyProvisionalPins(task, node, allPins(view)),
+    isFirstStart: !hasEverStarted(service, view),
+    override: `skein service repin --force ${nameOf(service)}.${task.slot} ${referenceTo(node, view)}`,
+  });
+
+/** The check for a move or a backup, which must not copy an empty directory in place of a pinned volume. */
+export function checkBeforeCopy(
+  volumes: readonly string[],
+  nodeId: string,
+  swarmPins: readonly VolumePin[],
+  services: readonly Service[],
+): StartCheck {
+  const pinsOnNode = swarmPins.filter((pin) => pin.nodeId === nodeId);
+  // A service that is no longer pinned keeps its pins, but its starts do not renew the node's record.
+  const pinnedNames = new Set(services.filter(stays).map(nameOf));
+  const isChecked = ({ serviceName }: VolumePin) => pinnedNames.has(serviceName);
+  const directories = volumes.flatMap((source) => {
+    const pins = pinsOnNode.filter((pin) => pin.source === source);
+    return pins[0] && pins.some(isChecked) ? { source, checkId: pins[0].checkId } : [];
+  });
+  return create(StartCheckSchema, { directories });
+}
+
+/**
+ * Brings the check of assigned tasks up to date, after their service was pinned or unpinned, or their pin was reset.
+ */
+export function renewStartChecks(tx: Transaction, tasks: readonly Task[]): void {
+  for (const task of tasks) {
+    if (!isDesiredRunning(task) || !isOnNode(task) || stateOf(task) === TaskState.RUNNING) continue;
+    const service = tx.get("service", task.serviceId);
+    const node = tx.get("node", task.nodeId);
+    const startCheck = service && node && stays(service) ? startCheckFor(task, service, node, tx) : undefined;
+    if (startCheck || task.startCheck) tx.update("task", { ...task, startCheck, requiredVolumes: [] });
+  }
+}

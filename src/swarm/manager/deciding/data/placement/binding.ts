@@ -1,0 +1,107 @@
+/** Says where a pinned slot's data is, or where it must go because of its group. This module is pure. */
+import { create } from "@bufbuild/protobuf";
+import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { AnnotationsSchema, type Mount } from "#proto/docker/swarmkit/types_pb.js";
+import { shown } from "../../../../../base/text.ts";
+import { nameOf } from "../../../../status/names.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import { type TaskStorage, isBindPath } from "../../../../volumes/storage.ts";
+import { groupMembers, groupVolumes } from "../pins/groups.ts";
+import { allowsMultipleWriters, coveredStorage, modelTask } from "../pins/pinned.ts";
+import { boundBy, excludesNode, sharesVolumesWithReplicas } from "../pins/pins.ts";
+import { writtenStorage } from "../writers/programs.ts";
+import { separatesReplicas } from "../writers/replicas.ts";
+
+export interface Binding {
+  /** The task with only the mounts that decide its node. Before its first pin, those may include its group's volumes. */
+  readonly model: Task;
+  /** One list of pins for each source that has any. The task needs a node that is on all of them. */
+  readonly bound: VolumePin[][];
+  /** The services that will follow the task, if no pin decides yet. */
+  readonly followers: readonly Service[];
+  /** The nodes that have the volumes of the service's other replicas, if the user keeps those separate. */
+  readonly taken: ReadonlySet<string>;
+  /** Names the volumes that the task's constraints keep it from sharing. */
+  readonly warning: string;
+}
+
+function withMounts(task: Task, mounts: Mount[], sharing: "shared" | "separate"): Task {
+  const { spec, serviceAnnotations = create(AnnotationsSchema) } = task;
+  if (spec?.runtime.case !== "container") return task;
+  return {
+    ...task,
+    spec: { ...spec, runtime: { case: "container", value: { ...spec.runtime.value, mounts } } },
+    serviceAnnotations: {
+      ...serviceAnnotations,
+      labels: { ...serviceAnnotations.labels, "skein.replica.volumes": sharing },
+    },
+  };
+}
+
+function replicasShareNode(service: Service, members: readonly Service[], own: readonly VolumePin[]): boolean {
+  if (separatesReplicas(service)) return false;
+  if (allowsMultipleWriters(service) || sharesVolumesWithReplicas(modelTask(service))) return true;
+  // Replicas that are spread already may be a cluster, which a reader must not turn into writers of one volume.
+  return members.length > 0 && new Set(own.map(({ nodeId }) => nodeId)).size <= 1;
+}
+
+function exclusionWarning(excluded: readonly VolumePin[]): string {
+  const volumes = excluded.filter(({ source }) => !isBindPath(source));
+  const places = new Set(volumes.map((pin) => `volume ${pin.source} of ${pin.serviceName} on ${pin.hostname}`));
+  return places.size > 0 ? `its constraints exclude ${shown([...places])}` : "";
+}
+
+export function bindingOf(task: Task, service: Service, pins: readonly VolumePin[], view: Reader): Binding {
+  const name = nameOf(service);
+  const storage = coveredStorage(task, service);
+  const mounts = storage.map(({ mount }) => mount);
+  const pinsOn = (wanted: readonly TaskStorage[]) => {
+    const sources = new Set(wanted.map(({ source }) => source));
+    return pins.filter(({ source }) => sources.has(source));
+  };
+  const direct = pinsOn(storage);
+  const own = direct.filter(({ serviceName }) => serviceName === name);
+  const isExcluded = (pin: VolumePin) => pin.serviceName !== name && excludesNode(task, pin, view);
+  const ofSlot = own.filter(({ slot }) => slot === task.slot);
+  if (ofSlot.length > 0) {
+    const model = withMounts(task, mounts, "separate");
+    const isApart = (pin: VolumePin) => pin.serviceName !== name && (separatesReplicas(service) || isExcluded(pin));
+    const bound = boundBy(
+      direct.filter((pin) => !isApart(pin)),
+      name,
+      model,
+    );
+    const isNew = ({ source }: VolumePin) => !bound.flat().some((pin) => pin.source === source);
+    const warning = exclusionWarning(direct.filter((pin) => isExcluded(pin) && isNew(pin)));
+    return { model, bound, followers: [], taken: new Set(), warning };
+  }
+
+  const members = groupMembers(service, view);
+  const sharing = replicasShareNode(service, members, own) ? "shared" : "separate";
+  const spreads = sharing === "separate" && own.length > 0;
+  const isFollowed = (pin: VolumePin) =>
+    !isExcluded(pin) && !(spreads && pin.serviceName !== name && pin.slot !== task.slot);
+  const model = withMounts(task, mounts, sharing);
+  const followed = direct.filter(isFollowed);
+  // A further replica that spreads follows nothing but a pin of its own slot number.
+  const bound = boundBy(followed, name, model).filter(([pin]) => !spreads || pin?.slot === task.slot);
+  const written = new Set(writtenStorage(model).flatMap(({ source, isLocalVolume }) => (isLocalVolume ? source : [])));
+  const others = separatesReplicas(service) ? own.filter(({ source }) => written.has(source)) : [];
+  const taken = new Set(others.map(({ nodeId }) => nodeId));
+  const warning = own.length + bound.length > 0 ? "" : exclusionWarning(direct.filter(isExcluded));
+  if (bound.length > 0 || spreads || members.length === 0) return { model, bound, followers: [], taken, warning };
+
+  const shared = members.flatMap((member) => groupVolumes({ ...modelTask(member), slot: task.slot }, member));
+  const indirect = shared.filter(({ source }) => !storage.some((mine) => mine.source === source));
+  // Another service's template would expand differently for this task.
+  const more = new Map(indirect.map(({ source, mount }) => [source, { ...mount, source }]));
+  const group = withMounts(task, [...mounts, ...more.values()], sharing);
+  const joined = pinsOn(indirect).filter(isFollowed);
+  return {
+    model: group,
+    bound: joined.length > 0 ? [joined] : [],
+    followers: joined.length > 0 ? [] : members,
+    taken,
+    warning,
+  };
+}

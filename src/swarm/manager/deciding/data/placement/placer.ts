@@ -1,0 +1,271 @@
+/**
+ * Places tasks with regard to their data: pins and groups, other writers, volumes that nodes already have, and volume
+ * moves in progress. This module is pure.
+ */
+import { create } from "@bufbuild/protobuf";
+import {
+  type Node,
+  type Service,
+  type Task,
+  type VolumePin,
+  VolumePinSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import { KnownCopies } from "../../../../volumes/copies.ts";
+import { storageName } from "../../../../volumes/storage.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import { isAccessTask } from "../../../../volumes/access.ts";
+import { isLost } from "../../../common/tasks.ts";
+import { awaitedNode } from "../copies/awaited.ts";
+import { pinsForJob } from "../moves/first-restore.ts";
+import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
+import { migrationWait } from "../pins/before-migration.ts";
+import { stays, coveredStorage, staysByDefault } from "../pins/pinned.ts";
+import { hasPinRecords } from "../pins/records.ts";
+import { replicaWait } from "../writers/replicas.ts";
+import { writerWait, writerWaitOn } from "../writers/waits.ts";
+import { placeAccessJob } from "./access-placement.ts";
+import { type Binding, bindingOf } from "./binding.ts";
+import type { NewStacks } from "./new-stacks.ts";
+import { placeAfterPredecessor } from "./predecessor.ts";
+import { placeAvoidingPressure } from "../../scheduler/disk-pressure.ts";
+import { FilterPipeline } from "../../scheduler/filters.ts";
+import type { NodeInfo } from "../../scheduler/nodes.ts";
+import { type Placed, placeTasks } from "../../scheduler/place.ts";
+import { nodeNameOf, nameOf } from "../../../../status/names.ts";
+import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch, volumesWithOptions } from "./first-pin.ts";
+import type { VolumeSearches } from "./volume-searches.ts";
+import { storedPins, allows, withPins, excludesNode, pinnedSources } from "../pins/pins.ts";
+import { movedAwayText, pinWaitText } from "./wait-texts.ts";
+
+export interface PinnedPlacement extends Placed {
+  /** The note and the warning to show with the task that was placed. */
+  readonly remarks?: Pick<FirstPinChoice, "note" | "warning" | "unanswered">;
+  /** Whether the task waits for another service or for a copy of its volume, rather than only for a suitable node. */
+  readonly awaitsData?: boolean;
+  /** The service must record these volumes before its task is placed. */
+  readonly withOptions?: { readonly serviceId: string; readonly volumes: readonly string[] };
+}
+
+/** What only the leader's scheduler knows. Without it, as in a preview, a first pin waits and searches for nothing. */
+export interface FirstPinInputs {
+  readonly searches: VolumeSearches | undefined;
+  readonly stacks: NewStacks;
+}
+
+/** During a wait of the usual length, the task keeps its status. */
+const later: PinnedPlacement = { placements: [], unplaced: [], explanation: "" };
+
+const separateText = (service: Service): string =>
+  "waiting for another node: each that could run it has another replica's volume. " +
+  `Add a node, or lower the replicas with 'docker service scale ${nameOf(service)}=NUMBER'`;
+
+const awaitingData = (task: Task, explanation: string): PinnedPlacement => ({
+  placements: [],
+  unplaced: [task],
+  explanation,
+  awaitsData: true,
+});
+
+/** Schedules tasks. Those of pinned services are scheduled one at a time, so that each sees the earlier pins. */
+export class PinnedPlacer {
+  readonly #view: Reader;
+  readonly #holds: readonly VolumeHold[];
+  #pins: readonly VolumePin[];
+  readonly #awaited: Node | undefined;
+  #known: KnownCopies | undefined;
+  readonly #inputs: FirstPinInputs | undefined;
+
+  constructor(view: Reader, pins = storedPins(view), inputs?: FirstPinInputs) {
+    this.#inputs = inputs;
+    this.#view = view;
+    this.#awaited = pins.length > 0 ? awaitedNode(view) : undefined;
+    this.#holds = volumeHolds(view.all("cluster")[0]);
+    this.#pins = pins;
+  }
+
+  /** A placer for a preview that continues in another state of the store, with the pins that this one has added. */
+  withView(view: Reader): PinnedPlacer {
+    return new PinnedPlacer(view, this.#pins);
+  }
+
+  /** Like `placeTasks`. `service` is the tasks' service. */
+  placeAll(
+    tasks: readonly Task[],
+    all: NodeInfo[],
+    now: number,
+    service = this.#view.get("service", tasks[0]?.serviceId ?? ""),
+  ): PinnedPlacement[] {
+    if (this.#awaited && (tasks.some(isAccessTask) || (service && stays(service)))) {
+      const explanation = `waiting for node ${nodeNameOf(this.#awaited)} to report its volumes to the restored managers`;
+      return [{ placements: [], unplaced: [...tasks], explanation }];
+    }
+    if (tasks.some(isAccessTask)) return tasks.map((task) => this.#placeAccessJob(task, all, now));
+    if (service && stays(service)) {
+      // The lowest slots get the existing volumes, and must take them before the others spread.
+      const bySlot = tasks.toSorted((a, b) => Number(a.slot - b.slot));
+      return bySlot.map((task) => this.#placePinned(service, task, all, now));
+    }
+    const due = tasks.filter((task) => !service || !this.#inputs?.stacks.delays(task, service, this.#view));
+    const isRestricted = (task: Task) =>
+      holdsAgainst(this.#holds, task).length > 0 || all.some((info) => this.#tombstoneFor(task, info));
+    if (!due.some(isRestricted)) return [this.#placeByPreference(due, all, now, all)];
+    return due.map((task) => this.#placeUnpinned(task, all, now));
+  }
+
+  #placeAccessJob(task: Task, all: NodeInfo[], now: number): Placed {
+    return placeAccessJob(task, pinsForJob(task, this.#pins, this.#view), all, now, this.#view);
+  }
+
+  /** Avoids the nodes on which the task's volume is on hold. If its data is on such a node, the task waits instead. */
+  #placeUnpinned(task: Task, all: NodeInfo[], now: number): Placed {
+    const holds = holdsAgainst(this.#holds, task).filter(({ nodeId }) => !isLost(this.#view.get("node", nodeId)));
+    const free = all.filter(({ node }) => !holds.some(({ nodeId }) => nodeId === node.id));
+    const home = holds.find(({ nodeId }) => nodeId === task.predecessor?.nodeId);
+    const placed = this.#placeOne(task, all, now, home ? [] : free);
+    const hold = home ?? holds[0];
+    return hold ? { ...placed, explanation: hold.reason, cause: hold.reason } : placed;
+  }
+
+  /** A node refuses the name of a volume that has moved away from it. The report of its return may follow the pin. */
+  #tombstoneFor(task: Task, { node }: NodeInfo): string | undefined {
+    const isBack = (name: string) => this.#pins.some((pin) => pin.source === name && pin.nodeId === node.id);
+    return node.volumeCopies.find(
+      ({ tombstone, name }) => tombstone && pinnedSources(task).includes(name) && !isBack(name),
+    )?.name;
+  }
+
+  #placeOne(task: Task, all: NodeInfo[], now: number, allowed: NodeInfo[]): Placed {
+    const refusing = allowed.filter((info) => this.#tombstoneFor(task, info));
+    const placed = this.#placeByPreference(
+      [task],
+      all,
+      now,
+      allowed.filter((info) => !refusing.includes(info)),
+    );
+    const fitting = placed.unplaced.length > 0 && refusing.find((info) => new FilterPipeline(task, all).check(info));
+    if (!fitting) return placed;
+    const explanation = movedAwayText(fitting.node, this.#tombstoneFor(task, fitting) ?? "");
+    return { placements: [], unplaced: [task], explanation };
+  }
+
+  #placeByPreference(tasks: readonly Task[], all: NodeInfo[], now: number, allowed: NodeInfo[]): Placed {
+    const onPreferredNode = (task: Task) => {
+      const info = task.preferredNodeId !== "" && allowed.find(({ node }) => node.id === task.preferredNodeId);
+      return info ? placeTasks([task], all, now, [info]).placements : [];
+    };
+    const first = tasks.flatMap(
+      (task) => placeAfterPredecessor(task, all, now, this.#view, allowed) ?? onPreferredNode(task),
+    );
+    const placed = new Set(first.map(({ task }) => task));
+    const others = tasks.filter((task) => !placed.has(task));
+    const rest = placeAvoidingPressure(others, all, now, allowed);
+    return { ...rest, placements: [...first, ...rest.placements] };
+  }
+
+  #placePinned(service: Service, task: Task, all: NodeInfo[], now: number): PinnedPlacement {
+    const view = this.#view;
+    if (coveredStorage(task, service).length === 0) return this.#placeUnpinned(task, all, now);
+    const binding = bindingOf(task, service, this.#pins, view);
+    if (!hasPinRecords(view)) return this.#placeBeforeMigration(service, task, binding, all, now);
+    const reason = writerWait(task, service, view) ?? replicaWait(task, service, view);
+    if (reason) return awaitingData(task, reason);
+    if (binding.bound.length === 0 && this.#inputs?.stacks.delays(task, service, view)) return later;
+    const eligible = all.filter(
+      ({ node }) => allows(binding.bound, node) && !excludesNode(task, { nodeId: node.id, hostname: "" }, view),
+    );
+    const waits = new Map(
+      eligible.flatMap((info) => {
+        const wait = isLost(info.node) ? undefined : writerWaitOn(info.node.id, task, service, view);
+        if (wait) return [[info, wait] as const];
+        return binding.taken.has(info.node.id) ? [[info, separateText(service)] as const] : [];
+      }),
+    );
+    const placed = this.#placeWithCopy(
+      service,
+      task,
+      binding,
+      all,
+      now,
+      all.filter((info) => !waits.has(info)),
+    );
+    const [wait] = waits.values();
+    return wait && placed.unplaced.length > 0 && !placed.awaitsData ? awaitingData(task, wait) : placed;
+  }
+
+  #placeBeforeMigration(service: Service, task: Task, binding: Binding, all: NodeInfo[], now: number): PinnedPlacement {
+    const wait = migrationWait(task, service, binding, this.#view);
+    if (wait) return awaitingData(task, wait);
+    if (!staysByDefault(service)) return this.#place(service, task, binding, all, now, all);
+    const { nodeId = "", sources = [] } = task.predecessor ?? {};
+    const bound = sources.map((source) => [create(VolumePinSchema, { source, nodeId })]);
+    return this.#place(service, task, { ...binding, bound }, all, now, all);
+  }
+
+  /** Before a slot's first pin, this looks for an existing copy of its volume. */
+  #placeWithCopy(
+    service: Service,
+    task: Task,
+    binding: Binding,
+    all: NodeInfo[],
+    now: number,
+    among: NodeInfo[],
+  ): PinnedPlacement {
+    const searches = this.#inputs?.searches;
+    const { warning } = binding;
+    if (!searches || !needsVolumeSearch(binding, nameOf(service))) {
+      return { ...this.#placeForGroup(service, task, binding, all, now, among), remarks: { warning } };
+    }
+    const result = searches.resultFor(binding.model);
+    if (!result) {
+      const reason = searches.waitOf(task);
+      return reason ? awaitingData(task, reason) : later;
+    }
+    const volumes = volumesWithOptions(task, service, result);
+    if (volumes.length > 0) return { ...later, withOptions: { serviceId: service.id, volumes } };
+    const choice = chooseFirstPin(binding, service, result, this.#pins, this.#view);
+    if (choice.wait) return awaitingData(task, choice.wait);
+    const remarks = { ...choice, warning: [warning, choice.warning].filter(Boolean).join("; ") };
+    const { copy } = choice;
+    if (!copy) return { ...this.#placeForGroup(service, task, binding, all, now, among), remarks };
+    const there = among.filter(({ node }) => node.id === copy.node.id);
+    const placed = this.#place(service, task, binding, all, now, there);
+    if (placed.placements.length > 0) return { ...placed, remarks };
+    const names = copy.volumes.map(({ name }) => storageName(name)).join(" and ");
+    return awaitingData(
+      task,
+      `waiting for node ${nodeNameOf(copy.node)}, which has ${names}: ${placed.cause ?? placed.explanation}. ` +
+        `To start without that data, run 'skein service repin --force ${nameOf(service)}.${task.slot} NODE'`,
+    );
+  }
+
+  /** A group's first task decides for all, so it takes a node that all their constraints allow, if there is one. */
+  #placeForGroup(service: Service, task: Task, binding: Binding, all: NodeInfo[], now: number, among: NodeInfo[]) {
+    const constraints = [service, ...binding.followers].flatMap(({ spec }) => constraintsOf(spec?.task) ?? []);
+    const common = binding.followers.length > 0 ? among.filter(({ node }) => meets(node, constraints)) : [];
+    return this.#place(service, task, binding, all, now, common.length > 0 ? common : among);
+  }
+
+  #place(service: Service, task: Task, { bound }: Binding, all: NodeInfo[], now: number, among: NodeInfo[]): Placed {
+    const refuse = (explanation: string): Placed => ({ placements: [], unplaced: [task], explanation });
+    const pinned = among.filter(({ node }) => allows(bound, node));
+    const holds = holdsAgainst(this.#holds, task);
+    const holdOn = ({ node }: NodeInfo) => holds.find(({ nodeId }) => nodeId === node.id);
+    const allowed = pinned.filter((info) => !holdOn(info));
+    const hold = pinned
+      .filter(({ node }) => !isLost(node))
+      .map(holdOn)
+      .find(Boolean);
+    const placed = this.#placeOne(task, all, now, allowed);
+    const info = allowed.find(({ node }) => node.id === placed.placements[0]?.nodeId);
+    if (info) this.#pins = withPins(this.#pins, service, task, info.node);
+    if (!info && hold) return refuse(hold.reason);
+    if (info || bound.length === 0) return placed;
+    const copies = () => {
+      this.#known ??= new KnownCopies(this.#view.all("node"), this.#pins);
+      return this.#known;
+    };
+    const explain = (text: string) => pinWaitText(nameOf(service), task.slot, bound, allowed, text, copies, this.#view);
+    return { ...refuse(explain(placed.explanation)), cause: explain(placed.cause ?? placed.explanation) };
+  }
+}

@@ -1,0 +1,116 @@
+/** The scheduler's counterpart for tasks with data. It remembers which tasks wait, and what the nodes were asked. */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Clock } from "../../../../../base/time/clock.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import type { ObjectStore, StoreChange } from "../../../../store/store.ts";
+import { isAccessTask } from "../../../../volumes/access.ts";
+import type { NodeCallers } from "../../../../volumes/volume-search.ts";
+import type { NodeInfo, NodeSet } from "../../scheduler/nodes.ts";
+import { failJob, lostRestore } from "../moves/access.ts";
+import { recordVolumesWithOptions } from "../pins/changes.ts";
+import { concernsAccessJobs, freesPinned, mayConcernData } from "./assignment.ts";
+import { keepRoomFrom } from "./kept-room.ts";
+import { NewStacks } from "./new-stacks.ts";
+import { type PinnedPlacement, PinnedPlacer } from "./placer.ts";
+import { SEARCH_LIFETIME_MS, VolumeSearches } from "./volume-searches.ts";
+
+export class DataScheduling {
+  readonly #store: ObjectStore;
+  readonly #clock: Clock;
+  readonly #retry: (taskId: string) => void;
+  readonly #searches: VolumeSearches | undefined;
+  readonly #stacks: NewStacks;
+  /** The pending tasks that wait for another writer or for a copy of their volume. */
+  readonly #awaitingData = new Set<string>();
+  /** The pending jobs with `skein.volume.access`, whose placement depends on the pins of other services. */
+  readonly #accessJobs = new Set<string>();
+  /** The tasks for which room was kept when tasks that need room were last tried. */
+  readonly #roomHolders = new Set<string>();
+  readonly #withOptions: NonNullable<PinnedPlacement["withOptions"]>[] = [];
+  readonly #lostRestores: [taskId: string, reason: string][] = [];
+  #cancelTimer: (() => void) | undefined;
+
+  /** `retry` makes the scheduler try a pending task again. Without `callers`, no node is searched for volumes. */
+  constructor(store: ObjectStore, clock: Clock, callers: NodeCallers | undefined, retry: (taskId: string) => void) {
+    this.#store = store;
+    this.#clock = clock;
+    this.#retry = retry;
+    this.#searches = callers && new VolumeSearches(callers, clock, retry);
+    this.#stacks = new NewStacks(clock, retry);
+  }
+
+  close(): void {
+    this.#stacks.close();
+    this.#cancelTimer?.();
+  }
+
+  /** Retries the tasks that the changes may help. Returns whether all pending tasks must be tried again. */
+  observe(changes: readonly StoreChange[]): boolean {
+    for (const { kind, action, object } of changes) {
+      if (kind === "service" && action === "create") this.#stacks.onCreated(object);
+    }
+    if (this.#accessJobs.size > 0 && changes.some(concernsAccessJobs)) this.#retryAll(this.#accessJobs);
+    if (this.#awaitingData.size > 0 && changes.some(mayConcernData)) this.#retryAll(this.#awaitingData);
+    const mayFreeRoom = ({ kind, object }: StoreChange) => kind !== "task" || this.#roomHolders.has(object.id);
+    if (this.#roomHolders.size === 0 || !changes.some(mayFreeRoom)) return changes.some(freesPinned);
+    this.#roomHolders.clear();
+    return true;
+  }
+
+  #retryAll(ids: ReadonlySet<string>): void {
+    for (const id of ids) this.#retry(id);
+  }
+
+  /** Call this when a task is no longer pending. */
+  forget(taskId: string): void {
+    this.#searches?.forget(taskId);
+    this.#awaitingData.delete(taskId);
+    this.#accessJobs.delete(taskId);
+  }
+
+  /** Begins a pass. Returns the tasks that may be placed; `finishPass` fails the others. */
+  beginPass(tasks: readonly Task[]): Task[] {
+    return tasks.filter((task) => {
+      this.#awaitingData.delete(task.id);
+      if (isAccessTask(task)) this.#accessJobs.add(task.id);
+      const reason = lostRestore(task, this.#store.view);
+      if (reason) this.#lostRestores.push([task.id, reason]);
+      return !reason;
+    });
+  }
+
+  /** Keeps the pinned slots' room from `tasks`, until the result is disposed. */
+  keepRoomFrom(tasks: readonly Task[], nodes: NodeSet, now: number): Disposable {
+    const room = keepRoomFrom(tasks, nodes, this.#awaitingData, this.#store.view, now);
+    for (const { task } of room.kept) this.#roomHolders.add(task.id);
+    return room;
+  }
+
+  /** Like `placeTasks`, for each group of tasks. */
+  place(groups: readonly Task[][], all: NodeInfo[], now: number): PinnedPlacement[] {
+    const view = (): Reader => this.#store.view;
+    const placer = new PinnedPlacer(view(), undefined, { searches: this.#searches, stacks: this.#stacks });
+    const results = groups.flatMap((tasks) => placer.placeAll(tasks, all, now));
+    for (const { unplaced, awaitsData, withOptions } of results) {
+      if (awaitsData) for (const { id } of unplaced) this.#awaitingData.add(id);
+      if (withOptions) this.#withOptions.push(withOptions);
+    }
+    void this.#searches?.start(view);
+    if (this.#awaitingData.size > 0) {
+      this.#cancelTimer ??= this.#clock.after(SEARCH_LIFETIME_MS, () => {
+        this.#cancelTimer = undefined;
+        this.#retryAll(this.#awaitingData);
+      });
+    }
+    return results;
+  }
+
+  async finishPass(): Promise<void> {
+    await this.#store.batch(this.#withOptions.splice(0), (tx, { serviceId, volumes }) =>
+      recordVolumesWithOptions(tx, serviceId, volumes, this.#clock.now()),
+    );
+    await this.#store.batch(this.#lostRestores.splice(0), (tx, [jobTaskId, reason]) =>
+      failJob(tx, { jobTaskId }, reason, this.#clock.now()),
+    );
+  }
+}

@@ -1,0 +1,23 @@
+/** For `--force-new-cluster`: demotes all other managers and marks them as down. */
+
+import { create } from "@bufbuild/protobuf";
+import { NodeRole, NodeStatus_State, NodeStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import type { ObjectStore } from "../../../store/store.ts";
+import { doubtCopies } from "../../deciding/data/copies/awaited.ts";
+import { doubtMoves } from "../../deciding/data/moves/record.ts";
+
+export async function forgetOtherManagers(store: ObjectStore, self: string): Promise<void> {
+  await store.update((tx) => {
+    doubtMoves(tx);
+    doubtCopies(tx);
+    for (const node of tx.all("node")) {
+      if (node.id === self || (node.role !== NodeRole.MANAGER && !node.managerStatus)) continue;
+      const next = { ...node, role: NodeRole.WORKER };
+      delete next.managerStatus;
+      if (node.spec) next.spec = { ...node.spec, desiredRole: NodeRole.WORKER };
+      const addr = node.status?.addr ?? "";
+      next.status = create(NodeStatusSchema, { state: NodeStatus_State.DOWN, message: "lost its swarm", addr });
+      tx.update("node", next);
+    }
+  });
+}
