@@ -4,7 +4,8 @@
  */
 import { dict, str, struct } from "../go-json.ts";
 import { domainsOf, PASSWORD_LABEL } from "../net/https-labels.ts";
-import type { RecordedStack } from "./plan.ts";
+import type { Recording } from "./recorder.ts";
+import type { RunningStack } from "./running.ts";
 
 const labelsIn = (spec: unknown) => struct({ Labels: dict(str) })(spec, "").Labels;
 
@@ -15,7 +16,11 @@ export const passwordsFirst = <Spec>(specs: readonly Spec[], labelsOf: (spec: Sp
   );
 
 /** Divides the removed services. Those whose password protects another service's path go after all other writes. */
-export function removalOrder({ running, recording, removed }: RecordedStack): { first: string[]; last: string[] } {
+export function removalOrder(
+  running: RunningStack,
+  recording: Recording,
+  removed: readonly string[],
+): { first: string[]; last: string[] } {
   const specs = [...running.services.map(({ Spec }) => Spec), ...recording.services.map(({ spec }) => spec)];
   const relying = specs.map(labelsIn).flatMap((labels) => (PASSWORD_LABEL in labels ? [] : domainsOf(labels)));
   const protectsOthers = (name: string) => {

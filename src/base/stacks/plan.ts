@@ -47,7 +47,7 @@ export async function recordStack(
 export async function planStack<Plan>(target: EngineAddress, recorded: RecordedStack): Promise<StackPlan<Plan>> {
   const { running, recording, warnings } = recorded;
   const body = {
-    removed: removalOrder(recorded).first,
+    removed: removalOrder(recorded.running, recorded.recording, recorded.removed).first,
     networks: recording.networks.map(({ spec }) => spec),
     contents: recording.contents,
     services: recording.services.map(({ spec, failedLookup }) => ({ spec, wasLookedUp: failedLookup !== undefined })),

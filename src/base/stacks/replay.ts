@@ -28,7 +28,7 @@ export interface ReplayOptions {
 /** Returns the managers' warnings. */
 export async function replayPlan(target: EngineAddress, plan: StackPlan, options: ReplayOptions): Promise<string[]> {
   const { recording, running, order } = plan;
-  const removed = removalOrder(plan);
+  const removed = removalOrder(plan.running, plan.recording, plan.removed);
   const send = (method: string, path: string, body?: unknown, registryAuth?: string) => {
     options.signal?.throwIfAborted();
     return call(target, { method, path: recording.prefix + path, body, registryAuth });
