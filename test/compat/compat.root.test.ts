@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { mkdirSync, readdirSync, readFileSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { terminate } from "../../src/base/process/process.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
@@ -44,9 +44,9 @@ const removedAliases =
 let listedCommands: string[] | undefined;
 
 test("every stored format has a fixture", () => {
-  // A format that is a single file may have that file as its fixture.
+  // A format that is a single file or directory may have that as its fixture.
   const hasFile = (kind: string, version: number) =>
-    readdirSync(FIXTURES).includes(`${kind.replaceAll(" ", "-")}-${version}.json`);
+    readdirSync(FIXTURES).some((name) => basename(name, ".json") === `${kind.replaceAll(" ", "-")}-${version}`);
   const missing = Object.entries(formats).filter(
     ([kind, version]) => !hasFile(kind, version) && !manifests.some((one) => one.formats[kind] === version),
   );

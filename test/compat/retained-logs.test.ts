@@ -15,7 +15,7 @@ import { FIXTURES } from "./fixture.ts";
 
 test("a retained log is read with its task", async () => {
   using dir = mkdtempDisposableSync(join(tmpdir(), "skein-compat-"));
-  cpSync(join(FIXTURES, "retained-logs-1"), dir.path, { recursive: true });
+  cpSync(join(FIXTURES, "retained-log-1"), dir.path, { recursive: true });
   const clock = new VirtualClock(1_700_000_200_000);
   await using store = new RetainedLogs(dir.path, clock, nullLogger, new DeferredCleanup(clock, nullLogger));
   await store.settled();

@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { containerOf } from "../../src/swarm/specs/image-pin.ts";
-import { asRun } from "../../src/swarm/manager/jobs/record.ts";
-import { jobView } from "../../src/swarm/manager/jobs/status.ts";
+import { asRun } from "../../src/swarm/manager/deciding/jobs/record.ts";
+import { jobView } from "../../src/swarm/manager/deciding/jobs/status.ts";
 import { decodeObject } from "../../src/swarm/store/objects.ts";
 
 test("a stored job keeps its runs and its ticks", () => {

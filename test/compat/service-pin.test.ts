@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { modelTask, pinnedBy } from "../../src/swarm/manager/data/pins/pinned.ts";
-import { pinRecordOf } from "../../src/swarm/manager/data/pins/records.ts";
-import { writeClaimsOf } from "../../src/swarm/manager/data/writers/programs.ts";
+import { modelTask, pinnedBy } from "../../src/swarm/manager/deciding/data/pins/pinned.ts";
+import { pinRecordOf } from "../../src/swarm/manager/deciding/data/pins/records.ts";
+import { writeClaimsOf } from "../../src/swarm/manager/deciding/data/writers/programs.ts";
 import type { Reader } from "../../src/swarm/store/memory.ts";
 import { decodeObject } from "../../src/swarm/store/objects.ts";
 
