@@ -156,7 +156,7 @@ export interface IngressPort extends PublishOptions {
   readonly targetPort: number;
   readonly publishedPort: number;
   /** With the PROXY protocol: the port for Skein entry nodes that send the header themselves. */
-  readonly headedPort?: number | undefined;
+  readonly acceptProxyPort?: number | undefined;
 }
 
 export interface NameLink {

@@ -4,7 +4,7 @@
  */
 import { errnoOf } from "../base/errors.ts";
 import { chmodSync, chownSync, lstatIfAny, mkdirSync, symlinkSync, unlinkSync, writeExclusive } from "./paths/calls.ts";
-import { place, raw, rawOf } from "./paths/byte-paths.ts";
+import { settledPath, raw, rawOf } from "./paths/byte-paths.ts";
 import { HeldFile } from "./paths/held-file.ts";
 import { Tree } from "./paths/tree.ts";
 import { findInRoot } from "./paths/open-in-root.ts";
@@ -64,7 +64,7 @@ export function lendInitFiles(layers: readonly [string, ...string[]]): () => voi
   return () => {
     for (const path of initFilesIn(upper).keys().map(rawOf)) {
       const file = new Tree([upper], false).find(path, false);
-      if (file && !new Tree(lower, true).find(path, false)) unlinkSync(place(file.node.at));
+      if (file && !new Tree(lower, true).find(path, false)) unlinkSync(settledPath(file.node.at));
     }
   };
 }

@@ -2,7 +2,7 @@
  * Reads a container's root file system without mounting it, by resolving paths through the overlayfs layer directories.
  * The topmost layer that has a path, or a whiteout for it, wins.
  */
-import { place, type Raw, raw, rawOf } from "./paths/byte-paths.ts";
+import { settledPath, type Raw, raw, rawOf } from "./paths/byte-paths.ts";
 import type { Stats } from "./paths/calls.ts";
 import { HeldFile } from "./paths/held-file.ts";
 import { type PathSource, type ResolveOptions, resolvePath } from "./paths/resolve.ts";
@@ -31,7 +31,7 @@ const MAX_SIZE = 4 * 1024 * 1024;
 export function readInLayers(layers: readonly string[], path: string): string | undefined {
   using held = new DisposableStack();
   const { entry } = resolvePath(mergeLayers(layers, held), rawOf(path), { allowLoop: true });
-  const file = entry?.upper ?? (entry?.lower && held.use(HeldFile.trusted(place(entry.lower.at))));
+  const file = entry?.upper ?? (entry?.lower && held.use(HeldFile.trusted(settledPath(entry.lower.at))));
   return file?.read(MAX_SIZE)?.toString();
 }
 

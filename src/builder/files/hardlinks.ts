@@ -2,7 +2,7 @@
  * Finds the files of a layer that have hard links outside it. Files from a context mirror or another layer are
  * hard-linked into new layers, and the same inode must not enter one image twice.
  */
-import { place, type Raw, raw } from "../../runtime/paths/byte-paths.ts";
+import { settledPath, type Raw, raw } from "../../runtime/paths/byte-paths.ts";
 import { lstatSync, listRawEntriesSync } from "../../runtime/paths/calls.ts";
 
 /** Maximum number of cached layers. */
@@ -36,11 +36,11 @@ async function scan(layer: Raw, maybeYield: () => Promise<void> | undefined): Pr
   const dirs = [layer];
   for (let dir = dirs.pop(); dir !== undefined; dir = dirs.pop()) {
     await maybeYield();
-    for (const entry of listRawEntriesSync(place(dir))) {
+    for (const entry of listRawEntriesSync(settledPath(dir))) {
       const at = raw`${dir}/${entry.name}`;
       if (entry.isDirectory()) dirs.push(at);
       if (!entry.isFile()) continue;
-      const { ino, nlink } = lstatSync(place(at));
+      const { ino, nlink } = lstatSync(settledPath(at));
       if (nlink > 1) found.add(ino);
     }
   }

@@ -9,7 +9,7 @@ import { copyAttributes, makeNode } from "../../runtime/libc.ts";
 import type { OpenLayer } from "../../runtime/types.ts";
 import {
   displayPath,
-  place,
+  settledPath,
   type Raw,
   raw,
   rawChild,
@@ -19,7 +19,7 @@ import {
   splitRaw,
 } from "../../runtime/paths/byte-paths.ts";
 import { recordHardlinks, sharedFiles } from "./hardlinks.ts";
-import type { Above, Patterns } from "./patterns.ts";
+import type { PatternMatches, Patterns } from "./patterns.ts";
 import type { Selected } from "./select.ts";
 import { type Node, Tree } from "../../runtime/paths/tree.ts";
 import {
@@ -105,19 +105,25 @@ export class LayerFileWriter {
     const names = new Map<string, Raw>();
     /** Directory timestamps are restored after all entries are written, so that layers are reproducible. */
     const directories = new Map<Raw, Stats>();
-    const contents = async (dir: Node, at: Raw, below: Raw, above: Above | undefined, make: () => void) => {
+    const contents = async (
+      dir: Node,
+      at: Raw,
+      below: Raw,
+      inherited: PatternMatches | undefined,
+      make: () => void,
+    ) => {
       for (const name of tree.names(dir)) {
         await maybeYield();
         const path = rawChild(below, name);
-        const excluded = exclude.match(path, above);
+        const excluded = exclude.match(path, inherited);
         const child = tree.child(dir, name);
         const directory = child?.stat.isDirectory();
         if (!child || (excluded.matched && !(directory && exclude.hasExceptions))) continue;
-        const place = rawChild(at, name);
+        const destination = rawChild(at, name);
         if (!directory) {
           make();
           if (this.#copied === MIN_FILES_FOR_SCAN) await this.#scanHardlinks(maybeYield);
-          await this.#file(place, child, options, names);
+          await this.#file(destination, child, options, names);
           continue;
         }
         let made = false;
@@ -125,17 +131,17 @@ export class LayerFileWriter {
         const enter = () => {
           if (made) return;
           make();
-          this.#directory(place, child, options);
-          directories.set(place, child.stat);
+          this.#directory(destination, child, options);
+          directories.set(destination, child.stat);
           made = true;
         };
         if (!excluded.matched) enter();
-        await contents(child, place, path, excluded.above, enter);
+        await contents(child, destination, path, excluded.inherited, enter);
       }
     };
     const [dir, name] = this.#destination(dest, target, node, itself, options);
-    const above = [...parents, ...(itself && node.stat.isDirectory() ? [{ target: name, node }] : [])];
-    for (const parent of above) {
+    const ancestors = [...parents, ...(itself && node.stat.isDirectory() ? [{ target: name, node }] : [])];
+    for (const parent of ancestors) {
       await maybeYield();
       this.#directory(rawPath.join(dir, parent.target), parent.node, options, false);
     }
@@ -145,7 +151,7 @@ export class LayerFileWriter {
       await this.#file(at, node, options, names);
       return;
     }
-    await contents(node, at, target, selected.above, () => {});
+    await contents(node, at, target, selected.inherited, () => {});
     if (at !== "" && this.#made.has(at)) directories.set(at, node.stat);
     for (const [path, { atimeMs, mtimeMs }] of directories)
       lutimesSync(this.#path(path), atimeMs / 1000, mtimeMs / 1000);
@@ -200,7 +206,7 @@ export class LayerFileWriter {
   }
 
   #path(at: Raw): SettledPath {
-    return place(raw`${this.#upper}/${at}`);
+    return settledPath(raw`${this.#upper}/${at}`);
   }
 
   /**
@@ -245,7 +251,7 @@ export class LayerFileWriter {
     lchownSync(path, owner.uid, owner.gid);
     if (!from.stat.isSymbolicLink()) {
       chmodSync(path, mode & 0o7777);
-      copyAttributes(place(from.at), path);
+      copyAttributes(settledPath(from.at), path);
     }
     lutimesSync(path, from.stat.atimeMs / 1000, from.stat.mtimeMs / 1000);
   }
@@ -294,9 +300,9 @@ export class LayerFileWriter {
       names.set(file, at);
       if (same && this.#link && this.#linked(node, path)) return;
       const flags = constants.COPYFILE_EXCL | constants.COPYFILE_FICLONE;
-      if (stat.size <= LARGE_FILE_BYTES) copyFileSync(place(node.at), path, flags);
-      else await largeCopies.run(() => copyFileLater(place(node.at), path, flags));
-    } else if (stat.isSymbolicLink()) symlinkSync(Buffer.from(readRawLink(place(node.at)), "latin1"), path);
+      if (stat.size <= LARGE_FILE_BYTES) copyFileSync(settledPath(node.at), path, flags);
+      else await largeCopies.run(() => copyFileLater(settledPath(node.at), path, flags));
+    } else if (stat.isSymbolicLink()) symlinkSync(Buffer.from(readRawLink(settledPath(node.at)), "latin1"), path);
     else if (stat.isSocket()) return;
     else makeNode(path, stat.mode, stat.rdev);
     this.#applyMetadata(at, node, owner ?? stat, wanted);
@@ -314,14 +320,14 @@ export class LayerFileWriter {
   #linked({ at }: Node, path: SettledPath): boolean {
     if (this.#lower.some((layer) => at.startsWith(`${layer}/`))) return false;
     // Check now, because another stage may have just linked the file.
-    const { ino, nlink } = lstatSync(place(at));
+    const { ino, nlink } = lstatSync(settledPath(at));
     const elsewhere = nlink > 1 && (this.#shared?.some((files) => files.has(ino)) ?? true);
     if (elsewhere || this.#taken.has(ino)) {
       this.#copied++;
       return false;
     }
     try {
-      linkSync(place(at), path);
+      linkSync(settledPath(at), path);
       this.#taken.add(ino);
       recordHardlinks(at);
       return true;

@@ -35,7 +35,7 @@ interface Pattern {
 }
 
 /** Each pattern's match result for the parent directory. A match applies to everything below it. */
-export type Above = readonly boolean[];
+export type PatternMatches = readonly boolean[];
 
 export class Patterns {
   readonly #patterns: readonly Pattern[];
@@ -61,23 +61,28 @@ export class Patterns {
     return this.#patterns.length === 0;
   }
 
-  /** Matches a path. `above` is the result for its parent directory. The last matching pattern wins. */
-  match(path: Raw, above?: Above, budget = matchingBudget()): { matched: boolean; above: Above } {
+  /** Matches a path. `inherited` is the result for its parent directory. The last matching pattern wins. */
+  match(
+    path: Raw,
+    inherited?: PatternMatches,
+    budget = matchingBudget(),
+  ): { matched: boolean; inherited: PatternMatches } {
     budget.spend(this.#patterns.length + path.length);
     let matched = false;
     const found = this.#patterns.map(({ not, test }, index) => {
-      const fits = above?.[index] === true || (not === matched && test(path, budget));
+      const fits = inherited?.[index] === true || (not === matched && test(path, budget));
       if (fits) matched = !not;
       return fits;
     });
-    return { matched, above: found };
+    return { matched, inherited: found };
   }
 
   /** Matches a path from the root, through all its parent directories. */
   matchesPath(path: Raw, budget = matchingBudget()): boolean {
     const parts = splitRaw(path);
     let found = this.match(parts[0] ?? "", undefined, budget);
-    for (let end = 2; end <= parts.length; end++) found = this.match(joinRaw(parts.slice(0, end)), found.above, budget);
+    for (let end = 2; end <= parts.length; end++)
+      found = this.match(joinRaw(parts.slice(0, end)), found.inherited, budget);
     return found.matched;
   }
 }

@@ -11,7 +11,7 @@ import {
   sliceRaw,
   splitRaw,
 } from "../../runtime/paths/byte-paths.ts";
-import { type Above, hasWildcards, Patterns, partMatcher } from "./patterns.ts";
+import { type PatternMatches, hasWildcards, Patterns, partMatcher } from "./patterns.ts";
 import type { Node, Tree } from "../../runtime/paths/tree.ts";
 import { InputBudget } from "../../base/budget.ts";
 import { createYielder } from "../../base/yield.ts";
@@ -27,7 +27,7 @@ export interface Selected {
   /** Copy the directory itself, not only its contents. */
   readonly itself?: boolean;
   /** The `--exclude` match state of the target, if it has parent directories. */
-  readonly above?: Above;
+  readonly inherited?: PatternMatches;
 }
 
 /** Twice the kernel's limit for a path, because each character may be escaped. */
@@ -155,7 +155,7 @@ async function withParents(search: Search, source: string): Promise<Selected[]> 
 interface Parent {
   readonly target: Raw;
   readonly node: Node;
-  readonly above: Above;
+  readonly inherited: PatternMatches;
 }
 
 /** With `--parents`, exclude patterns apply to the preserved paths. Returns undefined for an excluded file. */
@@ -173,14 +173,14 @@ async function belowTop(search: Search, top: Raw, path: Raw, known: Map<Raw, Par
       await maybeYield();
       const node = tree.find(rawPath.join(top, directory), true)?.node;
       if (!node) continue;
-      parent = { target: directory, node, above: excluded.match(directory, parents.at(-1)?.above).above };
-      memory.spend(ENTRY_BYTES + node.at.length + 8 * parent.above.length);
+      parent = { target: directory, node, inherited: excluded.match(directory, parents.at(-1)?.inherited).inherited };
+      memory.spend(ENTRY_BYTES + node.at.length + 8 * parent.inherited.length);
       known.set(directory, parent);
     }
     parents.push(parent);
   }
-  const { matched, above } = excluded.match(target, parents.at(-1)?.above);
+  const { matched, inherited } = excluded.match(target, parents.at(-1)?.inherited);
   if (matched && !(found.node.stat.isDirectory() && excluded.hasExceptions)) return undefined;
-  memory.spend(found.path.length + 8 * (parents.length + above.length));
-  return { target, ...found, parents, itself: true, above };
+  memory.spend(found.path.length + 8 * (parents.length + inherited.length));
+  return { target, ...found, parents, itself: true, inherited };
 }

@@ -6,7 +6,7 @@ import { spawn } from "node:child_process";
 import { PassThrough, pipeline, type Readable } from "node:stream";
 import { createGunzip, createZstdDecompress } from "node:zlib";
 import { errnoOf, notImplemented, invalid } from "../../base/errors.ts";
-import { place } from "../../runtime/paths/byte-paths.ts";
+import { settledPath } from "../../runtime/paths/byte-paths.ts";
 import type { Node } from "../../runtime/paths/tree.ts";
 import { createReadStream } from "../../runtime/paths/calls.ts";
 
@@ -23,10 +23,10 @@ const XZ_MEMORY_LIMIT = "600MiB";
 /** Returns undefined if the file is not an archive. */
 export async function openIfArchive({ at, stat }: Node, signal: AbortSignal): Promise<Readable | undefined> {
   if (!stat.isFile() || stat.size < 10) return undefined;
-  const head = await headOf(createReadStream(place(at), { end: BLOCK - 1, signal }));
+  const head = await headOf(createReadStream(settledPath(at), { end: BLOCK - 1, signal }));
   const kind = magics.find(([magic]) => head.toString("hex").startsWith(magic))?.[1];
   const open = (): Readable => {
-    const file = createReadStream(place(at), { signal });
+    const file = createReadStream(settledPath(at), { signal });
     return kind === undefined ? file : unpacked(file, kind);
   };
   const first = kind === undefined ? head : await headOf(open());

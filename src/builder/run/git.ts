@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import { errnoOf, invalid, messageOf, notImplemented } from "../../base/errors.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { proxyEnvironment } from "../../base/http/agents.ts";
-import { place, raw, rawOf } from "../../runtime/paths/byte-paths.ts";
+import { settledPath, raw, rawOf } from "../../runtime/paths/byte-paths.ts";
 import { digestOf } from "../files/digest.ts";
 import { Patterns } from "../files/patterns.ts";
 import { Tree } from "../../runtime/paths/tree.ts";
@@ -52,7 +52,7 @@ export async function clone(job: Fetching, repository: Repository): Promise<Fetc
     throw invalid(withoutUrlCredentials(`subdir ${subdir} not found in ${url}`));
   // The subdirectory's path need not be UTF-8, so it gets a name of our own.
   const root = found ? job.directory() : dir;
-  if (found) renameSync(place(found.node.at), place(rawOf(root)));
+  if (found) renameSync(settledPath(found.node.at), settledPath(rawOf(root)));
   const tree = new Tree([root], false);
   const all = [{ target: "", node: tree.root, path: "", parents: [] }] as const;
   // The content of .git differs with every clone, so the digest uses the commit and refs instead.

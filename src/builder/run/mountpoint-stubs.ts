@@ -5,7 +5,7 @@
 import { errnoOf } from "../../base/errors.ts";
 import { createYielder } from "../../base/yield.ts";
 import type { OpenLayer } from "../../runtime/types.ts";
-import { place, type Raw, rawOf } from "../../runtime/paths/byte-paths.ts";
+import { settledPath, type Raw, rawOf } from "../../runtime/paths/byte-paths.ts";
 import { type Node, Tree } from "../../runtime/paths/tree.ts";
 import { rmdirSync, type Stats, unlinkSync } from "../../runtime/paths/calls.ts";
 
@@ -52,8 +52,8 @@ const isSameDirectory = (own: Stats, original: Stats | undefined): boolean =>
 
 function removeIfEmpty({ at, stat }: Node): void {
   try {
-    if (stat.isDirectory()) rmdirSync(place(at));
-    else if (stat.isFile() && stat.size === 0) unlinkSync(place(at));
+    if (stat.isDirectory()) rmdirSync(settledPath(at));
+    else if (stat.isFile() && stat.size === 0) unlinkSync(settledPath(at));
   } catch (error) {
     // The step wrote to the directory.
     if (errnoOf(error) !== "ENOTEMPTY") throw error;

@@ -6,7 +6,7 @@ import { createYielder } from "../../base/yield.ts";
 import type { Mount } from "../../runtime/types.ts";
 import { builtinArgs } from "../builtin-args.ts";
 import type { CacheMounts } from "../cache/cache-mounts.ts";
-import { exactText, place, type Raw, raw, rawOf, rawPath, trustedPath } from "../../runtime/paths/byte-paths.ts";
+import { exactText, settledPath, type Raw, raw, rawOf, rawPath, trustedPath } from "../../runtime/paths/byte-paths.ts";
 import { LayerFileWriter } from "../files/layer-writer.ts";
 import { Patterns } from "../files/patterns.ts";
 import type { Node } from "../../runtime/paths/tree.ts";
@@ -63,7 +63,7 @@ async function bind(
   const { run } = job.host.paths;
   // Refer to directories by descriptor: mount options and the runtime's spec are text, but a path need not be UTF-8.
   using held = new DisposableStack();
-  const hold = (directory: Raw): string => held.use(HeldFile.trusted(place(directory))).self;
+  const hold = (directory: Raw): string => held.use(HeldFile.trusted(settledPath(directory))).self;
   const layers = node.layers.map(hold);
   const isDirectory = node.stat.isDirectory();
   const name = isDirectory ? "" : exactText(rawPath.basename(node.at));

@@ -21,8 +21,8 @@
  *    number of nodes, and the overlay forwards the frame by its MAC.
  *
  * `input` and `sending` block everything but the published targets on the ingress address, as Docker does, because the
- * ingress network connects every published task in the swarm. `headed` ports (../datapath/proxy.ts) accept only Skein
- * entry nodes, identified by address and MAC. `forward` keeps the task from routing into its other networks.
+ * ingress network connects every published task in the swarm. `acceptProxyPorts` (../datapath/proxy.ts) accept only
+ * Skein entry nodes, identified by address and MAC. `forward` keeps the task from routing into its other networks.
  */
 
 import {
@@ -139,7 +139,7 @@ function portsTable(state: MeshTask, returning: boolean): PlannedTable {
       // A server that listens only on another of the task's addresses is not published.
       `${arriving} meta l4proto . th dport @targets accept`,
       `iifname ${device} ct original ip daddr ${state.ingressAddress} meta l4proto . th dport @targets accept`,
-      ...headed(state),
+      ...acceptProxyRules(state),
       `iifname ${device} meta l4proto { tcp, udp, sctp } drop`,
     ]),
     baseChain("forward", "filter", "forward", FILTER, forwardRules(state)),
@@ -176,16 +176,16 @@ function forwardRules({ ingressDevice, ingressAddress, ports }: MeshTask): strin
 }
 
 /** Accepts connections with a PROXY header from Skein entry nodes, matched by address and MAC. */
-function headed({ ingressDevice, headed, entries }: MeshTask): string[] {
-  if (headed.length === 0) return [];
-  const toPorts = `iifname ${quoted(ingressDevice)} tcp dport { ${headed.join(", ")} }`;
+function acceptProxyRules({ ingressDevice, acceptProxyPorts, entries }: MeshTask): string[] {
+  if (acceptProxyPorts.length === 0) return [];
+  const toPorts = `iifname ${quoted(ingressDevice)} tcp dport { ${acceptProxyPorts.join(", ")} }`;
   // An established connection must continue even while gossip does not list its entry node.
   const established = `${toPorts} ct state established accept`;
   if (entries.length === 0) return [established];
   const known = entries.map(({ address, mac }) => `${address} . ${mac}`).join(", ");
   return [
     established,
-    `iifname ${quoted(ingressDevice)} ip saddr . ether saddr { ${known} } tcp dport { ${headed.join(", ")} } accept`,
+    `iifname ${quoted(ingressDevice)} ip saddr . ether saddr { ${known} } tcp dport { ${acceptProxyPorts.join(", ")} } accept`,
   ];
 }
 

@@ -49,7 +49,7 @@ export interface MeshBackend {
    */
   readonly returnsToLeg?: boolean;
   /** For a task that expects the PROXY protocol: the port for Skein entry nodes that send the header themselves. */
-  readonly headedPort?: number;
+  readonly acceptProxyPort?: number;
   /** See `ServiceBinding.localAddresses`. */
   readonly localAddresses?: readonly string[];
 }
@@ -151,7 +151,7 @@ export interface MeshTask {
     readonly targetPort: number;
   }[];
   /** Ports at which only Skein entry nodes may connect, with their own PROXY header. */
-  readonly headed: readonly number[];
+  readonly acceptProxyPorts: readonly number[];
   /** Every Skein node through which clients enter the mesh, this one included. */
   readonly entries: readonly MeshEntry[];
   /** The kernel feature "nftEgress". Without it, entry nodes must masquerade clients (`returnsToEntry: false`). */

@@ -104,9 +104,9 @@ export function meshPorts(
       if (bound) port.bound = [...(port.bound ?? []), ...bound];
       if (onlyLocal) port.local = true;
       port.balance = balanceOf([port, ...service.backends]);
-      for (const { task, address, local, owner, headed, masquerade, localAddresses } of serving(service)) {
+      for (const { task, address, local, owner, acceptProxyPorts, masquerade, localAddresses } of serving(service)) {
         if (port.backends.has(address)) continue;
-        const headedPort = headed.get(publishedPort);
+        const acceptProxyPort = acceptProxyPorts.get(publishedPort);
         const entry = entryNodes.get(owner);
         const returnsToEntry = !masquerade && (local ? returnsHere : (entry?.returns ?? false));
         port.backends.set(address, {
@@ -116,7 +116,7 @@ export function meshPorts(
           returnsToEntry,
           ...(returnsToEntry && (local || entry?.leg !== undefined) && { returnsToLeg: true }),
           ...(returnsToEntry && localAddresses && { localAddresses }),
-          ...(headedPort !== undefined && { headedPort }),
+          ...(acceptProxyPort !== undefined && { acceptProxyPort }),
         });
       }
     }
@@ -282,7 +282,7 @@ export function meshTask(
       const leadsTo = proxy ? (protocol === "tcp" ? proxyOf(publishedPort) : undefined) : targetPort;
       return leadsTo === undefined ? [] : [{ protocol, publishedPort, targetPort: leadsTo }];
     }),
-    headed: ports.flatMap(({ headedPort }) => headedPort ?? []),
+    acceptProxyPorts: ports.flatMap(({ acceptProxyPort }) => acceptProxyPort ?? []),
     entries,
     ...kernel,
   };

@@ -35,8 +35,8 @@ export class Proxies {
       for (const port of service.ingressPorts) {
         const wants = port.proxy && port.protocol === "tcp";
         const proxied = wants ? await this.#ensure(sandbox.id, plainIp(endpoint.ipv4), port) : undefined;
-        const headedPort = port.proxy ? proxied?.headedPort : relayPortOf(port);
-        ingressPorts.push(headedPort === undefined ? port : { ...port, headedPort });
+        const acceptProxyPort = port.proxy ? proxied?.acceptProxyPort : relayPortOf(port);
+        ingressPorts.push(acceptProxyPort === undefined ? port : { ...port, acceptProxyPort });
       }
       endpoint.service = { ...service, ingressPorts };
     }
@@ -68,16 +68,16 @@ export class Proxies {
    * the port has client affinity. Otherwise the client takes the mesh's ordinary path.
    */
   routeOf(port: MeshPort | undefined, client: ProxyEndpoint, at: ProxyEndpoint): ProxyTarget | undefined {
-    const tasks = port?.backends.filter(({ headedPort }) => headedPort !== undefined) ?? [];
+    const tasks = port?.backends.filter(({ acceptProxyPort }) => acceptProxyPort !== undefined) ?? [];
     const { ns } = this.#core.namespaces.find(sandboxKey(INGRESS_SANDBOX_ID)) ?? { ns: undefined };
     if (!ns || !port) return undefined;
     const sticky = stickyMeshTask(this.#core.world, port, client.address);
     const candidates = sticky ? port.backends.filter(({ address }) => address === sticky.address) : tasks;
     const task = candidates.length > 0 ? candidates[randomInt(candidates.length)] : undefined;
     if (!task) return undefined;
-    const { address, headedPort } = task;
-    if (headedPort === undefined) return { ns: duplicate(ns.fd), address, port: port.publishedPort };
-    return { ns: duplicate(ns.fd), address, port: headedPort, preface: proxyHeader(client, at) };
+    const { address, acceptProxyPort } = task;
+    if (acceptProxyPort === undefined) return { ns: duplicate(ns.fd), address, port: port.publishedPort };
+    return { ns: duplicate(ns.fd), address, port: acceptProxyPort, preface: proxyHeader(client, at) };
   }
 
   stop(sandboxId: string): void {

@@ -8,8 +8,8 @@
  * data between the two. Replies take the mesh's return path, because the first connection has its marks.
  *
  * The mesh cannot preserve the address of an IPv6 client. The entry node's daemon proxies it (relay.ts) and sends the
- * header itself, from ingress_sbox to a second socket here (`headed`) that adds none. Only Skein entry nodes can reach
- * that socket.
+ * header itself, from ingress_sbox to a second socket here (`acceptProxyPort`) that adds none. Only Skein entry nodes
+ * can reach that socket.
  *
  * All of this runs in the userland proxy's thread and does not block the event loop. The target port is closed on the
  * ingress network, so headers cannot be forged. Unlike NATed connections, these close when the daemon exits.
@@ -29,32 +29,32 @@ export interface ProxyOptions {
   readonly targetPort: number;
   readonly log: Logger;
   /** The limit on concurrent connections; further clients wait. */
-  readonly most?: number;
+  readonly maxClients?: number;
 }
 
 export interface ProxiedPort extends Disposable {
   /** The port to which the published port must be DNATed. */
   readonly port: number;
   /** The port for connections that already have a header. */
-  readonly headedPort: number;
+  readonly acceptProxyPort: number;
 }
 
 export function openProxy(options: ProxyOptions): ProxiedPort {
-  const { ns, address, publishedPort, targetPort, most } = options;
+  const { ns, address, publishedPort, targetPort, maxClients } = options;
   const log = options.log.with({ publishedPort });
   const open: ProxiedListener[] = [];
   const listen = (header: boolean): number => {
     const { fd, port } = listeningSocketIn(ns, address, 0);
-    const said = header ? { address, port: publishedPort } : undefined;
-    const route = { ns: duplicate(ns.fd), address, port: targetPort, header: said };
-    open.push(userlandProxy().listen({ fd, route, most, log }));
+    const destination = header ? { address, port: publishedPort } : undefined;
+    const route = { ns: duplicate(ns.fd), address, port: targetPort, header: destination };
+    open.push(userlandProxy().listen({ fd, route, maxClients, log }));
     return port;
   };
   const close = () => {
     for (const listener of open.splice(0)) listener.close("reset");
   };
   try {
-    return { port: listen(true), headedPort: listen(false), [Symbol.dispose]: close };
+    return { port: listen(true), acceptProxyPort: listen(false), [Symbol.dispose]: close };
   } catch (error) {
     close();
     throw error;

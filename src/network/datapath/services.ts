@@ -13,7 +13,7 @@ export interface ServiceBackends {
   readonly vip: string;
   /** The IPv6 virtual IP, or "" if the network has no IPv6 or no task is reachable over IPv6. */
   readonly vip6: string;
-  readonly ports: readonly Omit<IngressPort, "name" | "headedPort">[];
+  readonly ports: readonly Omit<IngressPort, "name" | "acceptProxyPort">[];
   readonly backends: readonly {
     readonly task: string;
     readonly address: string;
@@ -22,8 +22,10 @@ export interface ServiceBackends {
     readonly local: boolean;
     readonly draining: boolean;
     readonly owner: string;
-    /** Maps a published port to the task's port for connections that already have a PROXY header (`headedPort`). */
-    readonly headed: ReadonlyMap<number, number>;
+    /**
+     * Maps a published port to the task's port for connections that already have a PROXY header (`acceptProxyPort`).
+     */
+    readonly acceptProxyPorts: ReadonlyMap<number, number>;
     readonly masquerade?: boolean;
     readonly localAddresses?: readonly string[];
     readonly balance?: Balance;
@@ -52,9 +54,9 @@ type Backend = ServiceBackends["backends"][number];
 /** Converts a task into a backend and the key of its service entry. */
 function taskOf({ name, service, address, address6, local, draining, owner }: Participant) {
   const announced = service?.ingressPorts ?? [];
-  const ports = announced.map(({ name: _, headedPort: __, ...port }) => port);
-  const headed = announced.flatMap(({ publishedPort, headedPort }) =>
-    headedPort === undefined ? [] : [[publishedPort, headedPort] as const],
+  const ports = announced.map(({ name: _, acceptProxyPort: __, ...port }) => port);
+  const acceptProxyPorts = announced.flatMap(({ publishedPort, acceptProxyPort }) =>
+    acceptProxyPort === undefined ? [] : [[publishedPort, acceptProxyPort] as const],
   );
   const backend: Backend = {
     task: name,
@@ -63,7 +65,7 @@ function taskOf({ name, service, address, address6, local, draining, owner }: Pa
     local,
     draining,
     owner,
-    headed: headed.length > 0 ? new Map(headed) : noHeaded,
+    acceptProxyPorts: acceptProxyPorts.length > 0 ? new Map(acceptProxyPorts) : noAcceptProxyPorts,
     ...(service?.masquerade && { masquerade: true }),
     ...(service?.localAddresses && { localAddresses: service.localAddresses }),
     ...(service?.balance && { balance: service.balance }),
@@ -71,7 +73,7 @@ function taskOf({ name, service, address, address6, local, draining, owner }: Pa
   return { key: `${service?.vip} ${JSON.stringify(ports)}`, ports, backend };
 }
 
-const noHeaded: Backend["headed"] = new Map();
+const noAcceptProxyPorts: Backend["acceptProxyPorts"] = new Map();
 
 const entriesOf = memoizeList((tasks: readonly Participant[]): ServiceBackends[] => {
   const found = new Map<

@@ -97,8 +97,8 @@ export function encodeEndpoint(endpoint: EndpointState, draining: boolean): Uint
               addresses: [...(port.bound ?? [])],
               local: port.local ?? false,
             })),
-            proxiedPorts: ports.flatMap(({ publishedPort, proxy, headedPort = 0 }) =>
-              proxy || headedPort > 0 ? [{ publishedPort, headedPort }] : [],
+            proxiedPorts: ports.flatMap(({ publishedPort, proxy, acceptProxyPort = 0 }) =>
+              proxy || acceptProxyPort > 0 ? [{ publishedPort, headedPort: acceptProxyPort }] : [],
             ),
             masquerade: service.masquerade ?? false,
             localAddresses: [...(service.localAddresses ?? [])],
@@ -197,7 +197,7 @@ function proxiedOf(
   const hasOwnPort = announced.headedPort === relayPortOf({ name });
   return {
     ...(!hasOwnPort && { proxy: true }),
-    ...(validPort(announced.headedPort) && { headedPort: announced.headedPort }),
+    ...(validPort(announced.headedPort) && { acceptProxyPort: announced.headedPort }),
   };
 }
 

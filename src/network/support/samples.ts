@@ -164,7 +164,7 @@ export const meshSample = (kernel: { egressHook: boolean; socketLookup: boolean 
       { ...port, targetPort: 80 },
       { protocol: "udp", publishedPort: 53, targetPort: 53 },
     ],
-    headed: [],
+    acceptProxyPorts: [],
     entries: [{ address: "192.0.2.3", mac: MAC }],
     ...kernel,
   }).tables,

@@ -26,7 +26,7 @@ interface Listener {
   readonly fd: number;
   readonly route: FixedRoute | undefined;
   readonly ns: NetNs | undefined;
-  readonly most: number;
+  readonly maxClients: number;
   /** Open connections, plus clients that wait for a route. */
   open: number;
   /** The listener is not polled until at least this time. */
@@ -47,7 +47,7 @@ interface LoopOptions {
   /** Wraps a namespace file descriptor and takes ownership of it. */
   readonly namespace: (fd: number) => NetNs;
   readonly held: Uint8Array;
-  readonly most: number;
+  readonly maxClients: number;
 }
 
 export class ProxyLoop {
@@ -121,9 +121,18 @@ export class ProxyLoop {
     }
   }
 
-  #listen({ id, fd, route, most }: Extract<ToProxyThread, { kind: "listen" }>): void {
+  #listen({ id, fd, route, maxClients }: Extract<ToProxyThread, { kind: "listen" }>): void {
     const ns = route?.ns === undefined ? undefined : this.#options.namespace(route.ns);
-    const listener: Listener = { id, fd, route, ns, most, open: 0, pausedUntil: undefined, mutedUntil: new Map() };
+    const listener: Listener = {
+      id,
+      fd,
+      route,
+      ns,
+      maxClients,
+      open: 0,
+      pausedUntil: undefined,
+      mutedUntil: new Map(),
+    };
     this.#epoll.add(fd, epoll.EPOLLIN);
     this.#listeners.set(id, listener);
     this.#listening.set(fd, listener);
@@ -262,12 +271,16 @@ export class ProxyLoop {
     if (listener) listener.open--;
   }
 
-  #isFull({ open, most, route }: Listener): boolean {
-    return open >= most || this.#open >= this.#options.most || (!route && this.#questions.size >= MAX_ROUTE_REQUESTS);
+  #isFull({ open, maxClients, route }: Listener): boolean {
+    return (
+      open >= maxClients ||
+      this.#open >= this.#options.maxClients ||
+      (!route && this.#questions.size >= MAX_ROUTE_REQUESTS)
+    );
   }
 
   #pause(listener: Listener, until: number): void {
-    if (listener.open >= listener.most || this.#open >= this.#options.most) {
+    if (listener.open >= listener.maxClients || this.#open >= this.#options.maxClients) {
       this.#warn(listener, { kind: "full", id: listener.id, open: listener.open });
     }
     this.#epoll.delete(listener.fd);

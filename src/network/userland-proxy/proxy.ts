@@ -31,7 +31,7 @@ interface ListenOptions {
   readonly fd: number;
   /** A fixed target, or a function that picks one per client. Undefined resets the client. */
   readonly route: FixedRoute | ((client: ProxyEndpoint, at: ProxyEndpoint) => ProxyTarget | undefined);
-  readonly most?: number | undefined;
+  readonly maxClients?: number | undefined;
   readonly log: Logger;
 }
 
@@ -48,7 +48,7 @@ interface Listener extends ListenOptions {
 
 export class UserlandProxy {
   readonly #listeners = new Map<number, Listener>();
-  readonly #most: number;
+  readonly #maxClients: number;
   readonly #limit: number;
   #thread: { readonly port: MessagePort; readonly wake: number; readonly worker: Worker } | undefined;
   #next = 0;
@@ -56,7 +56,7 @@ export class UserlandProxy {
   constructor() {
     // Each connection needs two file descriptors, and at least half of the limit is left for other uses.
     this.#limit = descriptorLimit();
-    this.#most = Math.max(16, this.#limit >> 2);
+    this.#maxClients = Math.max(16, this.#limit >> 2);
   }
 
   listen(options: ListenOptions): ProxiedListener {
@@ -121,7 +121,7 @@ export class UserlandProxy {
     const { port1: port, port2 } = new MessageChannel();
     const wake = epoll.eventfd();
     const held = new Uint8Array(new SharedArrayBuffer(this.#limit));
-    const data: ProxyThreadData = { wake, port: port2, held, most: this.#most };
+    const data: ProxyThreadData = { wake, port: port2, held, maxClients: this.#maxClients };
     // The thread's entry point is next to this file, or next to the bundle.
     const file = import.meta.url.endsWith(".ts") ? "./thread.ts" : "./proxy-thread.js";
     const worker = new Worker(new URL(file, import.meta.url), {
@@ -182,8 +182,8 @@ export class UserlandProxy {
   }
 }
 
-function handOver({ id, fd, route, most = MAX_CLIENTS }: Listener): ToProxyThread {
-  return { kind: "listen", id, fd, route: typeof route === "function" ? undefined : route, most };
+function handOver({ id, fd, route, maxClients = MAX_CLIENTS }: Listener): ToProxyThread {
+  return { kind: "listen", id, fd, route: typeof route === "function" ? undefined : route, maxClients };
 }
 
 function routeOf(

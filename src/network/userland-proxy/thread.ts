@@ -7,12 +7,12 @@ import { adoptNetNs } from "../../kernel/netns.ts";
 import { ProxyLoop } from "./loop.ts";
 import type { ProxyThreadData, FromProxyThread, ToProxyThread } from "./types.ts";
 
-const { wake, port, held, most } = workerData as ProxyThreadData;
+const { wake, port, held, maxClients } = workerData as ProxyThreadData;
 new ProxyLoop({
   wake,
   read: () => receiveMessageOnPort(port)?.message as ToProxyThread | undefined,
   post: (message: FromProxyThread) => port.postMessage(message),
   namespace: adoptNetNs,
   held,
-  most,
+  maxClients,
 }).run();

@@ -31,7 +31,7 @@ export type ToProxyThread =
       /** If absent, the thread requests a route for each client. */
       readonly route?: FixedRoute | undefined;
       /** The limit on concurrent connections. Further clients wait in the accept queue. */
-      readonly most: number;
+      readonly maxClients: number;
     }
   /** A client that was accepted before the listener was handed over. */
   | { readonly kind: "client"; readonly id: number; readonly fd: number }
@@ -59,5 +59,5 @@ export interface ProxyThreadData {
   /** One byte per file descriptor, 1 while the thread owns it, so that the daemon can close it if the thread dies. */
   readonly held: Uint8Array;
   /** The limit on concurrent connections across all listeners. */
-  readonly most: number;
+  readonly maxClients: number;
 }

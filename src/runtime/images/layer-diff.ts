@@ -20,7 +20,7 @@ import { type WrittenBlob, writeBlob } from "./write.ts";
 import { initFilesIn } from "../init-files.ts";
 import { removeTreeLater } from "../../base/storage/remove-tree.ts";
 import { sandboxedCopy } from "../../kernel/process/sandboxed-command.ts";
-import { exactText, place, type Raw, rawOf } from "../paths/byte-paths.ts";
+import { exactText, settledPath, type Raw, rawOf } from "../paths/byte-paths.ts";
 import { mkdirSync } from "../paths/calls.ts";
 import { walkUpperLayer } from "../upper-layer.ts";
 
@@ -69,7 +69,7 @@ async function compared(
     // containerd opens files by name and could follow a symlink that the container creates meanwhile, so it reads a
     // copy of the layer. After a crash, the copy is removed with the container.
     const copy = join(dirname(upper), `copy-${hexId().slice(0, 16)}`);
-    mkdirSync(place(rawOf(copy)), 0o700);
+    mkdirSync(settledPath(rawOf(copy)), 0o700);
     try {
       const [program, ...args] = sandboxedCopy(upper, copy);
       await withDiskSpaceGuard(containerd.diskSpace, (signal) => promisify(execFile)(program, args, { signal }));

@@ -53,7 +53,8 @@ export function exactText(path: Raw): string | undefined {
 const ascii = /^[\x00-\x7f]*$/;
 
 /** Converts a host path that a `Tree` has resolved into the argument of a file call. */
-export const place = (path: Raw): SettledPath => (ascii.test(path) ? path : Buffer.from(path, "latin1")) as SettledPath;
+export const settledPath = (path: Raw): SettledPath =>
+  (ascii.test(path) ? path : Buffer.from(path, "latin1")) as SettledPath;
 
 /** Marks a path that the daemon or its operator chose. No container, image or archive may control any part of it. */
 export const trustedPath = (path: string) => path as string & SettledPath;

@@ -13,8 +13,8 @@ declare const rawBrand: unique symbol;
 
 /**
  * A path with one character per byte; see `byte-paths.ts`.
- * Ordinary text is not a `Raw`, because `place` keeps only the low byte of each character: "\u012e\u012e" would become "..".
- * Convert it with `rawOf`.
+ * Ordinary text is not a `Raw`, because `settledPath` keeps only the low byte of each character: "\u012e\u012e" would
+ * become "..". Convert it with `rawOf`.
  */
 export type Raw = (string & { readonly [rawBrand]: true }) | "" | "/" | ".";
 

@@ -7,7 +7,7 @@ import { lstatSync, readFileSync, type Stats } from "node:fs";
 import { invalid } from "../../base/errors.ts";
 import { OVERLAY_ATTRIBUTES } from "../../kernel/process/user-namespace.ts";
 import { extendedAttribute } from "../libc.ts";
-import { place, type Raw, raw, rawOf, splitRaw } from "./byte-paths.ts";
+import { settledPath, type Raw, raw, rawOf, splitRaw } from "./byte-paths.ts";
 import { type EntryPath, listRawNamesSync, readRawLink, type SettledPath } from "./calls.ts";
 import { type PathSource, resolvePath } from "./resolve.ts";
 
@@ -19,7 +19,7 @@ export interface Node {
   readonly layers: readonly Raw[];
 }
 
-const statOf = (path: Raw): Stats | undefined => lstatSync(place(path), { throwIfNoEntry: false });
+const statOf = (path: Raw): Stats | undefined => lstatSync(settledPath(path), { throwIfNoEntry: false });
 export const isWhiteout = (stat: Stats | undefined): boolean => stat?.rdev === 0 && stat.isCharacterDevice();
 export const isOpaque = (directory: EntryPath | SettledPath): boolean =>
   extendedAttribute(directory, `${OVERLAY_ATTRIBUTES}opaque`) === "y";
@@ -55,13 +55,13 @@ export class Tree implements PathSource<Node> {
       }
       first ??= stat;
       layers.push(at);
-      if (dir.layers.length === 1 || isOpaque(place(at))) break;
+      if (dir.layers.length === 1 || isOpaque(settledPath(at))) break;
     }
     return first && { stat: first, at: layers[0] ?? "", layers };
   }
 
   linkTarget({ at, stat }: Node): Raw | undefined {
-    return stat.isSymbolicLink() ? readRawLink(place(at)) : undefined;
+    return stat.isSymbolicLink() ? readRawLink(settledPath(at)) : undefined;
   }
 
   layerCount(dir: Node): number {
@@ -87,7 +87,7 @@ export class Tree implements PathSource<Node> {
     const node = this.find(rawOf(path), true)?.node;
     if (!node?.stat.isFile()) return undefined;
     if (node.stat.size > limit) throw invalid(`${path} is too large: ${node.stat.size} bytes, the limit is ${limit}`);
-    return readFileSync(place(node.at));
+    return readFileSync(settledPath(node.at));
   }
 
   /**
@@ -117,4 +117,4 @@ export class Tree implements PathSource<Node> {
   }
 }
 
-const list = (dir: Raw): Raw[] => listRawNamesSync(place(dir));
+const list = (dir: Raw): Raw[] => listRawNamesSync(settledPath(dir));

@@ -16,7 +16,7 @@ import {
   readFileSync,
   renameSync,
 } from "../../runtime/paths/calls.ts";
-import { place, type Raw, raw, rawOf, trustedPath } from "../../runtime/paths/byte-paths.ts";
+import { settledPath, type Raw, raw, rawOf, trustedPath } from "../../runtime/paths/byte-paths.ts";
 
 /** Unlike `existsSync`, true for a dangling symbolic link. */
 export const isThere = (path: string): boolean => lstatIfAny(trustedPath(path)) !== undefined;
@@ -157,10 +157,11 @@ export function finishCopy(from: string, to: string, since: number): void {
  * container uses either tree and the walk follows no symbolic link.
  */
 function removeOutdated(from: Raw, to: Raw, since: bigint): void {
-  const [original, copy] = [from, to].map((path) => lstatExact(place(path)));
+  const [original, copy] = [from, to].map((path) => lstatExact(settledPath(path)));
   if (!copy) return;
   if (original?.isDirectory() && copy.isDirectory()) {
-    for (const name of listRawNamesSync(place(to))) removeOutdated(raw`${from}/${name}`, raw`${to}/${name}`, since);
+    for (const name of listRawNamesSync(settledPath(to)))
+      removeOutdated(raw`${from}/${name}`, raw`${to}/${name}`, since);
     return;
   }
   // Renaming a directory leaves the ctime of its files unchanged, so compare mode, size and mtime too. Hard links are
@@ -170,7 +171,7 @@ function removeOutdated(from: Raw, to: Raw, since: bigint): void {
     original.ctimeMs < since &&
     original.nlink === 1n &&
     (["mode", "size", "mtimeNs"] as const).every((field) => original[field] === copy[field]);
-  if (!isCurrent) removeTree(place(to));
+  if (!isCurrent) removeTree(settledPath(to));
 }
 
 /** The directory in an engine's root for the files that a conversion keeps. */

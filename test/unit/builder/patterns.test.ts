@@ -8,11 +8,11 @@ import { raw, rawOf } from "../../../src/runtime/paths/byte-paths.ts";
 /** Returns whether a path is excluded, matching directory by directory as a tree walk does. */
 function ignored(text: string, path: string): boolean {
   const patterns = new Patterns(ignoreLines(text));
-  let above: readonly boolean[] | undefined;
+  let inherited: readonly boolean[] | undefined;
   let matched = false;
   const parts = path.split("/");
   for (let depth = 1; depth <= parts.length; depth++) {
-    ({ matched, above } = patterns.match(rawOf(parts.slice(0, depth).join("/")), above));
+    ({ matched, inherited } = patterns.match(rawOf(parts.slice(0, depth).join("/")), inherited));
   }
   return matched;
 }

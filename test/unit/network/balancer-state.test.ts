@@ -218,7 +218,7 @@ test("mesh: a task has mesh tables only if it publishes ports", () => {
     defaultSource: "172.18.0.9",
     defaultDevice: "eth2",
     ports: [{ protocol: "tcp", publishedPort: 8080, targetPort: 80 }],
-    headed: [],
+    acceptProxyPorts: [],
     entries: [],
     ...kernel,
   });

@@ -17,7 +17,7 @@ const lines: string[] = [];
 const log = createLogger((line) => lines.push(line));
 
 /** A server on loopback behind a proxied port. */
-async function proxied(serve: (socket: net.Socket) => void, most?: number) {
+async function proxied(serve: (socket: net.Socket) => void, maxClients?: number) {
   const server = net.createServer({ allowHalfOpen: true }, (socket) => {
     socket.on("error", () => {});
     serve(socket);
@@ -25,12 +25,15 @@ async function proxied(serve: (socket: net.Socket) => void, most?: number) {
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
   after(() => server.close());
-  return { server, ...proxiedTo({ address: "127.0.0.1", port: (server.address() as net.AddressInfo).port }, most) };
+  return {
+    server,
+    ...proxiedTo({ address: "127.0.0.1", port: (server.address() as net.AddressInfo).port }, maxClients),
+  };
 }
 
-function proxiedTo(route: FixedRoute, most?: number) {
+function proxiedTo(route: FixedRoute, maxClients?: number) {
   const { fd, port } = hostSocket("tcp", "127.0.0.1", 0);
-  const listener = proxy.listen({ fd, route, most, log });
+  const listener = proxy.listen({ fd, route, maxClients, log });
   after(() => listener.close("reset"));
   return { port, listener };
 }

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
-import { exactText, displayPath, place, raw } from "../../../src/runtime/paths/byte-paths.ts";
+import { exactText, displayPath, settledPath, raw } from "../../../src/runtime/paths/byte-paths.ts";
 import { lstatSync } from "../../../src/runtime/paths/calls.ts";
 import { canonicalInRoot, findInRoot, openInRoot } from "../../../src/runtime/paths/open-in-root.ts";
 import { MAX_PATH_STEPS } from "../../../src/runtime/paths/resolve.ts";
@@ -76,7 +76,7 @@ test("display text is not a path", () => {
   assert.equal(`${displayPath(raw`\xc3\xbc\xff`)}`, "ü\ufffd");
   assert.deepEqual([raw`\xc3\xbc`, raw`\xff`].map(exactText), ["ü", undefined]);
   // @ts-expect-error: text is no raw path, because it would lose its high bytes.
-  assert.equal(String(place("\u012e\u012e")), "..");
+  assert.equal(String(settledPath("\u012e\u012e")), "..");
   // @ts-expect-error The compiler refuses it too.
   assert.throws(() => lstatSync(displayPath("/")), { code: "ERR_INVALID_ARG_TYPE" });
 });

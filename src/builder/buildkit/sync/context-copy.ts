@@ -10,7 +10,15 @@ import { writeFileAtomicNoSync } from "../../../base/storage/file.ts";
 import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { bootId } from "../../../base/time/boot-time.ts";
 import { isCopiedAttribute, makeNode, setExtendedAttribute } from "../../../runtime/libc.ts";
-import { displayPath, place, type Raw, raw, rawOf, sliceRaw, trustedPath } from "../../../runtime/paths/byte-paths.ts";
+import {
+  displayPath,
+  settledPath,
+  type Raw,
+  raw,
+  rawOf,
+  sliceRaw,
+  trustedPath,
+} from "../../../runtime/paths/byte-paths.ts";
 import type { FileStat, Receiver } from "./transfer.ts";
 import {
   chmodSync,
@@ -140,7 +148,7 @@ export class ContextCopy implements Receiver {
       this.#directories.push(file);
       return false;
     }
-    if (kind === "symlink") symlinkSync(place(file.link), at);
+    if (kind === "symlink") symlinkSync(settledPath(file.link), at);
     else {
       const { major, minor } = file.device;
       makeNode(at, file.mode | formats[kind], ((minor & ~0xff) << 12) | (major << 8) | (minor & 0xff));
@@ -263,7 +271,7 @@ export class ContextCopy implements Receiver {
    * directories.
    */
   #at(path: Raw): SettledPath {
-    return place(raw`${rawOf(this.files)}/${path}`);
+    return settledPath(raw`${rawOf(this.files)}/${path}`);
   }
 
   #temporaryOf(id: number): SettledPath {

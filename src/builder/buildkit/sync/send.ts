@@ -8,7 +8,7 @@ import { Packet_PacketType as Kind, PacketSchema } from "#proto/docker/buildkit/
 import { createBulkYielder } from "../../../base/bulk.ts";
 import { invalid, messageOf } from "../../../base/errors.ts";
 import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
-import { place, type Raw, rawChild } from "../../../runtime/paths/byte-paths.ts";
+import { settledPath, type Raw, rawChild } from "../../../runtime/paths/byte-paths.ts";
 import type { Node, Tree } from "../../../runtime/paths/tree.ts";
 import { createReadStream, readFileSync, readRawLink, type Stats } from "../../../runtime/paths/calls.ts";
 
@@ -40,7 +40,7 @@ export async function sendFiles(call: DuplexCall, tree: Tree, onProgress: (bytes
   const content = async (id: number): Promise<void> => {
     const file = files[id];
     if (!file?.stat.isFile()) throw invalid(`invalid file id ${id}`);
-    const at = place(file.at);
+    const at = settledPath(file.at);
     const pieces = file.stat.size <= SMALL ? [readFileSync(at)] : createReadStream(at, { highWaterMark: CHUNK_BYTES });
     for await (const data of pieces) if (data.length > 0) await say({ type: Kind.PACKET_DATA, id, data });
     await say({ type: Kind.PACKET_DATA, id });
@@ -102,7 +102,7 @@ function modeOf(stat: Stats): number {
 }
 
 function statOf(path: Raw, { at, stat }: Node, first: Raw) {
-  const link = stat.isSymbolicLink() ? readRawLink(place(at)) : first;
+  const link = stat.isSymbolicLink() ? readRawLink(settledPath(at)) : first;
   const device = stat.isBlockDevice() || stat.isCharacterDevice() ? stat.rdev : 0;
   return {
     path: Buffer.from(path, "latin1"),

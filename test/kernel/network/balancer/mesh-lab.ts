@@ -97,7 +97,7 @@ export async function build(
         defaultDevice: "eth1",
         socketLookup: hasKernelFeature("nftSocket"),
         ports,
-        headed: [],
+        acceptProxyPorts: [],
         entries: hosts.map(({ entry }) => entry),
         egressHook,
       }),

@@ -52,7 +52,7 @@ test("a server bound to its ingress address serves the clients of the mesh", { s
       defaultDevice: "eth1",
       socketLookup: hasKernelFeature("nftSocket"),
       ports: [{ protocol: "tcp", publishedPort: 8080, targetPort: 83 }],
-      headed: [],
+      acceptProxyPorts: [],
       entries: hosts.map(({ entry }) => entry),
       egressHook: true,
     }).tables,
@@ -341,7 +341,7 @@ test("a SYN flood on one service leaves the others responsive, and the service r
     defaultDevice: "eth1",
     socketLookup: hasKernelFeature("nftSocket"),
     ports: [quiet],
-    headed: [],
+    acceptProxyPorts: [],
     entries: hosts.map((host) => host.entry),
     egressHook: true,
   });

@@ -61,7 +61,7 @@ test("header, data in both directions, half-close, reset; a client that the task
     assert.equal(got.length, header.length + size);
     assert.deepEqual(got.subarray(0, header.length), header);
 
-    const withHeader = tcpConnectIn(ns, address, proxy.headedPort, { allowHalfOpen: true });
+    const withHeader = tcpConnectIn(ns, address, proxy.acceptProxyPort, { allowHalfOpen: true });
     await once(withHeader, "connect");
     withHeader.end("said already");
     assert.equal(Buffer.concat(await withHeader.toArray()).toString(), "said already");
