@@ -141,13 +141,13 @@ test("what users create is refused while the store is full; what is there can be
   const { id } = await world.control.createService(service(1));
   const full = unavailable("the swarm store is full");
   const maintenance = { refusal: full, warning: "WARNING: full" };
-  const lead = { leaderServices: { control: world.control }, confirm: async () => true };
+  const leadership = { leaderServices: { control: world.control }, confirm: async () => true };
   const parts = {
     store: world.store,
     clusterId: CLUSTER,
     clock: world.clock,
     refusal: () => undefined,
-    lead,
+    leadership,
     maintenance,
   };
   const control = createControlProxy({ ...parts, faults: () => [] } as unknown as ControlProxyOptions);

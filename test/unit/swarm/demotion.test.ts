@@ -14,8 +14,8 @@ async function startRemoval(t: TestContext, id: string, desiredRole: NodeRole) {
   const { clock, control, store } = world;
   const node = create(NodeSchema, { id, role: NodeRole.MANAGER, spec: { desiredRole }, managerStatus: { addr: id } });
   await store.update((tx) => tx.create("node", node));
-  const lead = { leaderServices: { control }, confirm: async () => true };
-  const proxy = createControlProxy({ nodeId: "self", store, clock, lead } as unknown as ControlProxyOptions);
+  const leadership = { leaderServices: { control }, confirm: async () => true };
+  const proxy = createControlProxy({ nodeId: "self", store, clock, leadership } as unknown as ControlProxyOptions);
   const removal = { world, outcome: "pending" };
   proxy
     .removeNode(id, true)

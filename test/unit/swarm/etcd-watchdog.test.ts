@@ -68,7 +68,7 @@ test("a manager whose member is the Raft leader but that cannot start leading tr
   const managerStatus = { reachability: RaftMemberStatus_Reachability.REACHABLE };
   void new Leadership(options as unknown as LeadershipOptions<{ close(): void }>).open({
     backend: { takeLead: async () => 5n },
-    standing: { leading: true, current: { term: 1n } },
+    leaderWatch: { leading: true, current: { term: 1n } },
     store: {
       reached: () => new Promise(() => {}),
       view: { all: () => [{ id: "b", role: NodeRole.MANAGER, managerStatus }] },

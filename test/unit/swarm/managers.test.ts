@@ -270,21 +270,21 @@ test("a write goes to the current leader even if the last poll saw its frozen pr
     await world.run(0);
   };
   const status = () => answers[answers.push(Promise.withResolvers()) - 1]?.promise ?? Promise.reject();
-  const standing = new LeaderWatch({ status, alone: () => false, clock: world.clock, onChange: () => {} });
+  const leaderWatch = new LeaderWatch({ status, alone: () => false, clock: world.clock, onChange: () => {} });
   await answer(0, 2n);
   // The next regular poll is in flight, and its response will be stale.
   await world.run(300);
   const sentTo: bigint[] = [];
-  const write = async () => ({ id: String(sentTo.push(standing.current.leader)), revision: 0n });
+  const write = async () => ({ id: String(sentTo.push(leaderWatch.current.leader)), revision: 0n });
   const leader = { channel: { client: () => ({ write }) } };
   const link = { get: () => leader, reachable: async () => leader };
-  const parts = { store: world.store, clock: world.clock, lead: {}, maintenance: {}, link, standing };
+  const parts = { store: world.store, clock: world.clock, leadership: {}, maintenance: {}, link, leaderWatch };
   const removed = createControlProxy(parts as unknown as ControlProxyOptions).removeService("s");
   await answer(2, 3n);
   await removed;
   await answer(1, 2n);
-  assert.deepEqual([sentTo, standing.current.leader], [[3n], 3n]);
-  standing.close();
+  assert.deepEqual([sentTo, leaderWatch.current.leader], [[3n], 3n]);
+  leaderWatch.close();
   world.close();
 });
 
@@ -296,10 +296,10 @@ test("a write through a manager that then loses contact reports that it was appl
     const parts = {
       store: world.store,
       clock: world.clock,
-      lead: {},
+      leadership: {},
       maintenance: {},
       link,
-      standing: { refresh() {} },
+      leaderWatch: { refresh() {} },
     };
     let answer = "";
     createControlProxy(parts as unknown as ControlProxyOptions)

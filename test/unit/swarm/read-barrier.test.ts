@@ -23,7 +23,7 @@ function manager(failures: number) {
     backend: { lastCommit: async () => (++reads.count > failures ? 1n : assert.fail("no quorum")) },
     store: { reached: async () => {}, onCommit: () => () => {} },
     leaderPoll: { next: async () => {} },
-    lead: { isStarting: false },
+    leadership: { isStarting: false },
     alone: () => false,
     refusal: () => undefined,
     clock: new VirtualClock(),
@@ -54,13 +54,24 @@ async function firstRead(t: TestContext, canWrite: boolean): Promise<NodeStatus_
   );
   await clock.advanceAsync(100);
   const common = { store, clock, alone: () => true, closing: t.signal, log: nullLogger };
-  const lead = new Leadership({ ...common, prepare: async () => {}, begin: () => ({}), onChange: () => {} } as never);
+  const leadership = new Leadership({
+    ...common,
+    prepare: async () => {},
+    begin: () => ({}),
+    onChange: () => {},
+  } as never);
   const takeLead = () => sleep(clock, 500).then(() => (canWrite ? store.revision : assert.fail("the disk is full")));
-  void lead.open({ store, backend: { takeLead }, standing: { leading: true, current: { term: 1n } } } as never);
+  void leadership.open({
+    store,
+    backend: { takeLead },
+    leaderWatch: { leading: true, current: { term: 1n } },
+  } as never);
   let state: NodeStatus_State | undefined;
-  void readBarrier({ ...common, lead, leaderPoll: new LeaderPoll(clock, t.signal) } as never, t.signal).then(() => {
-    state = store.view.get("node", "w")?.status?.state;
-  });
+  void readBarrier({ ...common, leadership, leaderPoll: new LeaderPoll(clock, t.signal) } as never, t.signal).then(
+    () => {
+      state = store.view.get("node", "w")?.status?.state;
+    },
+  );
   await clock.advanceAsync(1_000);
   return state;
 }

@@ -107,8 +107,8 @@ test("a user's write is repeated in the next term only if it was certainly not a
   const failingOnce = (error: Error) => {
     let calls = 0;
     const control = { createNetwork: async () => (calls++ === 0 ? Promise.reject(error) : "created") };
-    const lead = { leaderServices: { control }, confirm: async () => true };
-    const parts = { store, clock, lead, maintenance: {}, leaderPoll: { next() {} } };
+    const leadership = { leaderServices: { control }, confirm: async () => true };
+    const parts = { store, clock, leadership, maintenance: {}, leaderPoll: { next() {} } };
     return createControlProxy(parts as unknown as ControlProxyOptions).createNetwork(create(NetworkSpecSchema));
   };
   assert.equal(await failingOnce(new NotLeader("deposed")), "created");
@@ -155,7 +155,7 @@ test("a forwarded write is refused only if the leader refused it", async () => {
   const forward = (write: () => Promise<unknown>) => {
     const target = { channel: { client: () => ({ write }) }, gone: new AbortController().signal };
     const link = { get: () => target, reachable: async () => target };
-    const parts = { store, clock, lead: {}, maintenance: {}, link, standing: { refresh() {} } };
+    const parts = { store, clock, leadership: {}, maintenance: {}, link, leaderWatch: { refresh() {} } };
     return createControlProxy(parts as unknown as ControlProxyOptions).createNetwork(create(NetworkSpecSchema));
   };
   for (const code of [status.UNAVAILABLE, status.CANCELLED, status.DEADLINE_EXCEEDED, status.INTERNAL]) {

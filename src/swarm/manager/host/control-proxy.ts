@@ -33,9 +33,9 @@ export interface ControlProxyOptions extends ReadBarrierOptions {
   readonly store: ObjectStore;
   readonly nodeId: string;
   readonly clusterId: string;
-  readonly lead: Leadership<LeaderServices>;
+  readonly leadership: Leadership<LeaderServices>;
   readonly link: LeaderLink;
-  readonly standing: Pick<LeaderWatch, "refresh">;
+  readonly leaderWatch: Pick<LeaderWatch, "refresh">;
   readonly maintenance: Pick<StoreMaintenance, "refusal" | "warning">;
   /** The faults of other managers. */
   readonly faults: () => string[];
@@ -53,8 +53,8 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
         const full = name.startsWith("create") ? options.maintenance.refusal : undefined;
         if (full) throw full;
         for (;;) {
-          const here = await localWriter(options);
-          const act = (here ?? forwarded)[name] as (...given: never[]) => Promise<unknown>;
+          const local = await localWriter(options);
+          const act = (local ?? forwarded)[name] as (...given: never[]) => Promise<unknown>;
           try {
             return await act(...given);
           } catch (error) {
@@ -78,7 +78,7 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
       await localWriter(options);
       await readBarrier(options, signal);
     },
-    isLeader: () => options.lead.leaderServices !== undefined,
+    isLeader: () => options.leadership.leaderServices !== undefined,
     warnings: () =>
       [
         options.maintenance.warning ?? [],
@@ -108,12 +108,12 @@ function createReads({ clock, clusterId, store }: ControlProxyOptions): ControlA
 }
 
 /** Waits for a leader. Throws Docker's error if there has been none for too long. */
-async function awaitLeader({ lead, link, leaderPoll, refusal, standing }: ControlProxyOptions): Promise<void> {
+async function awaitLeader({ leadership, link, leaderPoll, refusal, leaderWatch }: ControlProxyOptions): Promise<void> {
   // Refresh first: a frozen or partitioned leader keeps its connections open, so requests sent to it after an election
   // would be lost.
-  if (!lead.leaderServices) await standing.refresh();
+  if (!leadership.leaderServices) await leaderWatch.refresh();
   for (;;) {
-    if (lead.leaderServices || (await link.reachable())) return;
+    if (leadership.leaderServices || (await link.reachable())) return;
     const refused = refusal();
     if (refused) throw refused;
     await leaderPoll.next();
@@ -122,11 +122,11 @@ async function awaitLeader({ lead, link, leaderPoll, refusal, standing }: Contro
 
 /** Returns the local control API if a quorum confirms this manager as leader, or undefined if another manager leads. */
 async function localWriter(options: ControlProxyOptions): Promise<ControlApi | undefined> {
-  const { lead, leaderPoll } = options;
+  const { leadership, leaderPoll } = options;
   for (;;) {
     await awaitLeader(options);
-    const { leaderServices } = lead;
-    if (!leaderServices || (await lead.confirm())) return leaderServices?.control;
+    const { leaderServices } = leadership;
+    if (!leaderServices || (await leadership.confirm())) return leaderServices?.control;
     await leaderPoll.next();
   }
 }
@@ -203,9 +203,9 @@ async function* logsOfLeader(
   ...[selector, options, signal]: LogsRequest
 ): AsyncGenerator<LogMessage[], boolean> {
   await awaitLeader(all);
-  const here = all.lead.leaderServices?.control;
-  if (here) {
-    yield* here.logs(selector, options, signal);
+  const local = all.leadership.leaderServices?.control;
+  if (local) {
+    yield* local.logs(selector, options, signal);
     return true;
   }
   const leader = all.link.get();
@@ -225,8 +225,8 @@ async function* logsOfLeader(
 /** Opens a reverse tunnel to a node through the leader, which the nodes are connected to. */
 async function connect(all: ControlProxyOptions, nodeId: string, signal: AbortSignal): Promise<Duplex> {
   await awaitLeader(all);
-  const here = all.lead.leaderServices?.control;
-  if (here) return here.connect(nodeId, signal);
+  const local = all.leadership.leaderServices?.control;
+  if (local) return local.connect(nodeId, signal);
   const leader = all.link.get();
   if (!leader) throw noLeader();
   const over = new AbortController();

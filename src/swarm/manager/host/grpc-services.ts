@@ -105,12 +105,12 @@ interface Served {
 
 export async function openPort(options: PortOptions): Promise<Port> {
   const { clock, clusterId, credentials, listenAddr, log } = options;
-  const standing = revocationsOf(options);
+  const revocations = revocationsOf(options);
   let served: Served | undefined;
   const etcd: Tunnels = {
     alpn: TUNNEL_ALPN,
     accept: (socket, { cn, o, ou }) => {
-      const allowed = ou === MANAGER_OU && o === clusterId && !standing.blacklisted(cn) && !standing.demoted(cn);
+      const allowed = ou === MANAGER_OU && o === clusterId && !revocations.blacklisted(cn) && !revocations.demoted(cn);
       const port = options.peerPort();
       if (allowed && !options.isForcedOut(cn) && port !== undefined) acceptTunnel(socket, port);
       else socket.destroy();
@@ -119,14 +119,14 @@ export async function openPort(options: PortOptions): Promise<Port> {
   const forMembers = (alpn: string, serve: PortOptions["acceptImages"]): Tunnels => ({
     alpn,
     accept: (socket, { cn, o }) => {
-      const allowed = o === clusterId && !standing.blacklisted(cn) && options.view()?.get("node", cn) !== undefined;
+      const allowed = o === clusterId && !revocations.blacklisted(cn) && options.view()?.get("node", cn) !== undefined;
       if (allowed && serve) serve(socket, cn);
       else socket.destroy();
     },
   });
   const transfers = [forMembers(IMAGES_ALPN, options.acceptImages), forMembers(VOLUMES_ALPN, options.acceptVolumes)];
   const register = (grpc: Server, identityOf: IdentityOf) => {
-    served ??= servedBy(options, standing, identityOf);
+    served ??= servedBy(options, revocations, identityOf);
     addServices(options, served, grpc);
   };
   try {
@@ -150,14 +150,14 @@ function revocationsOf({ clusterId, view }: PortOptions): Revocations {
 
 function servedBy(
   { clock, closing, clusterId, log, view }: PortOptions,
-  standing: Revocations,
+  stored: Revocations,
   identityOf: IdentityOf,
 ): Served {
   const callers = new Callers(identityOf);
   // Treat unknown nodes as demoted. A removed node's blacklist entry expires with its last recorded certificate, but a
   // manager may have signed a later one for itself.
   const isUnknown = (id: string) => view()?.get("cluster", clusterId) !== undefined && !view()?.get("node", id);
-  const revocations = { ...standing, demoted: (id: string) => standing.demoted(id) || isUnknown(id) };
+  const revocations = { ...stored, demoted: (id: string) => stored.demoted(id) || isUnknown(id) };
   return {
     callers,
     authority: createAuthorizer(callers.identityOf, clusterId, revocations),

@@ -46,7 +46,7 @@ export class ManagerHealth {
   serves(): boolean {
     const { replica, state } = this.#dependencies;
     if (!replica.opened || state.isRemoved || state.isOutdated || this.needsRestart()) return false;
-    return replica.opened.standing.leaderlessMs < SERVES_MS;
+    return replica.opened.leaderWatch.leaderlessMs < SERVES_MS;
   }
 
   needsRestart(): boolean {
@@ -63,7 +63,7 @@ export class ManagerHealth {
 
   refusal(): SkeinError | undefined {
     const { replica, splitWarnings, state } = this.#dependencies;
-    const leaderless = !replica.opened || replica.opened.standing.leaderlessMs > QUORUM_TIMEOUT_MS;
+    const leaderless = !replica.opened || replica.opened.leaderWatch.leaderlessMs > QUORUM_TIMEOUT_MS;
     if (!leaderless && !state.isOutdated && !this.needsRestart()) return undefined;
     return this.trouble() ?? noLeader([...splitWarnings(), ...this.peerFaults]);
   }

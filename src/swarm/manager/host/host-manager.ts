@@ -265,7 +265,7 @@ export class HostManager implements Manager {
         this.#state.remove();
       },
       onOutdated: () => this.#state.outdate(),
-      onStanding: () => this.#onLeaderChange(),
+      onLeaderChange: () => this.#onLeaderChange(),
     });
   }
 
@@ -299,7 +299,7 @@ export class HostManager implements Manager {
       alone: () => this.#peers.alone,
       nodeId: this.nodeId,
       clusterId: this.clusterId,
-      lead: this.#role.leadership,
+      leadership: this.#role.leadership,
       link: this.#role.link,
       leaderPoll: this.#role.leaderPoll,
       clock: this.#options.clock,

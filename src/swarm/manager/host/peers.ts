@@ -43,7 +43,7 @@ export class ManagerPeers {
 
   others(): Peer[] {
     const opened = this.#opened();
-    const leaderless = !opened || opened.standing.leaderlessMs > 0;
+    const leaderless = !opened || opened.leaderWatch.leaderlessMs > 0;
     return this.nodes.flatMap((id) => {
       const node = opened?.store.view.get("node", id);
       const addr = this.addrOf(id);

@@ -26,7 +26,7 @@ export interface EtcdDependencies {
 }
 
 type Options = Pick<ManagerOptions, "stateDir" | "bootstrap" | "remotes" | "clock" | "log">;
-type Callbacks = Pick<StoreMemberOptions, "fence" | "onLead" | "onRemoved" | "onOutdated" | "onStanding">;
+type Callbacks = Pick<StoreMemberOptions, "fence" | "onLead" | "onRemoved" | "onOutdated" | "onLeaderChange">;
 
 interface Dependencies {
   readonly nodeId: string;
@@ -155,7 +155,7 @@ export class StoreReplica {
   }
 
   onLeaderChange(): void {
-    if (this.#opened?.standing.leaderlessMs === 0 && !this.#member?.fault) this.#rebuild.onRecovered();
+    if (this.#opened?.leaderWatch.leaderlessMs === 0 && !this.#member?.fault) this.#rebuild.onRecovered();
   }
 
   setCredentials(credentials: NodeCredentials): void {

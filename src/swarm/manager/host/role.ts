@@ -51,7 +51,7 @@ export class ManagerRole {
     );
     this.leaderPoll = new LeaderPoll(clock, closing);
     this.link = new LeaderLink(
-      () => replica.opened && leaderAddr(replica.opened.standing.current, replica.opened.store.view),
+      () => replica.opened && leaderAddr(replica.opened.leaderWatch.current, replica.opened.store.view),
       transport.connect,
     );
     this.leadership = new Leadership({
@@ -74,7 +74,7 @@ export class ManagerRole {
 
   onLeaderChange(): void {
     const { firstTerm, replica, state } = this.#dependencies;
-    const { leader = 0n, self } = replica.opened?.standing.current ?? {};
+    const { leader = 0n, self } = replica.opened?.leaderWatch.current ?? {};
     // Another manager leads, so its data replaces the restored copy. Becoming the leader later is an ordinary change.
     if (leader !== 0n && leader !== self) firstTerm.forgetRestore();
     state.changes.emit();
@@ -86,7 +86,7 @@ export class ManagerRole {
     const { closing: signal, replica, state } = this.#dependencies;
     const list = await this.#members.list();
     if (list.filter(({ learner }) => !learner).length < 2) return;
-    const leader = () => (replica.opened?.standing.leading ? undefined : this.link.get());
+    const leader = () => (replica.opened?.leaderWatch.leading ? undefined : this.link.get());
     const resignation: LeaveOptions = {
       clock: this.#options.clock,
       handOver: () => this.leadership.transfer(),

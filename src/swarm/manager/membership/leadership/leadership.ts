@@ -41,7 +41,7 @@ export interface LeadershipOptions<Services> {
 
 interface Open {
   readonly backend: EtcdBackend;
-  readonly standing: LeaderWatch;
+  readonly leaderWatch: LeaderWatch;
   readonly store: ObjectStore;
 }
 
@@ -69,7 +69,7 @@ export class Leadership<Services extends { close(): void } = { close(): void }> 
    * false after a failed attempt, so that a manager that cannot write, as on a full disk, still serves reads.
    */
   get isStarting(): boolean {
-    return this.#open?.standing.leading === true && !this.#current && !this.#failedToStart;
+    return this.#open?.leaderWatch.leading === true && !this.#current && !this.#failedToStart;
   }
 
   /** The fencing token for commits. Throws unless this manager is the leader. */
@@ -88,7 +88,7 @@ export class Leadership<Services extends { close(): void } = { close(): void }> 
   /** Call when the leader may have changed. */
   follow(): void {
     if (!this.#open) return;
-    const { leading, current } = this.#open.standing;
+    const { leading, current } = this.#open.leaderWatch;
     // A single manager stays leader across a restart of its etcd.
     const same = leading && (current.term === this.#current?.term || this.#options.alone());
     if (!same) this.end();
@@ -140,7 +140,7 @@ export class Leadership<Services extends { close(): void } = { close(): void }> 
   /** Transfers leadership to a reachable manager, which avoids waiting for an election. */
   async transfer(): Promise<void> {
     const { members, nodeId } = this.#options;
-    if (!this.#open?.standing.leading) return;
+    if (!this.#open?.leaderWatch.leading) return;
     const candidates = this.#open.store.view
       .all("node")
       .filter(({ id, managerStatus }) => {
@@ -156,31 +156,31 @@ export class Leadership<Services extends { close(): void } = { close(): void }> 
     this.#cancelStepAside = afterResponsive(clock, STEP_ASIDE_MS, () => {
       if (closing.aborted) return;
       this.#scheduleStepAside();
-      if (alone() || !this.#open?.standing.leading) return;
+      if (alone() || !this.#open?.leaderWatch.leading) return;
       log.warn("failed to start leading the swarm; transferring leadership");
       this.transfer().catch((error) => log.warn("failed to transfer leadership", { error }));
     });
   }
 
   /** Acquires leadership if the local member is the Raft leader. */
-  async #settle({ backend, standing, store }: Open): Promise<void> {
+  async #settle({ backend, leaderWatch, store }: Open): Promise<void> {
     if (this.#current) return;
     const { alone, clock, closing, log, nodeId, prepare } = this.#options;
     const backoff = new Backoff(clock, { firstMs: 100, maxMs: 1_000 });
-    while (standing.leading && !closing.aborted) {
-      const { term } = standing.current;
-      const isMine = () => standing.leading && standing.current.term === term;
+    while (leaderWatch.leading && !closing.aborted) {
+      const { term } = leaderWatch.current;
+      const isMine = () => leaderWatch.leading && leaderWatch.current.term === term;
       try {
         const fence = await backend.takeLead(nodeId, term, alone() ? ALONE_MS : LEAD_MS);
         if (fence === undefined) {
-          await standing.refresh();
+          await leaderWatch.refresh();
           continue;
         }
         await store.reached(fence);
         if (!isMine()) continue;
         this.#fence = fence;
         await prepare(store);
-        await this.#announce(store, standing.current.self);
+        await this.#announce(store, leaderWatch.current.self);
         if (!isMine() || this.#fence !== fence) continue;
         this.#begin(store, term);
         return;

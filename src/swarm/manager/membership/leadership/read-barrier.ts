@@ -16,7 +16,7 @@ const ATTEMPT_TIMEOUT_MS = 2_000;
 export interface ReadBarrierOptions {
   readonly backend: Pick<EtcdBackend, "lastCommit">;
   readonly store: Pick<ObjectStore, "reached">;
-  readonly lead: Pick<Leadership, "isStarting">;
+  readonly leadership: Pick<Leadership, "isStarting">;
   readonly leaderPoll: LeaderPoll;
   /** Whether this is the only manager, and therefore the only writer. */
   readonly alone: () => boolean;
@@ -30,7 +30,7 @@ export async function readBarrier(
   signal: AbortSignal,
   client?: AbortSignal,
 ): Promise<void> {
-  const { alone, backend, lead, leaderPoll, refusal, store } = options;
+  const { alone, backend, leadership, leaderPoll, refusal, store } = options;
   while (!alone()) {
     const revision = await backend.lastCommit(ATTEMPT_TIMEOUT_MS, signal).catch(() => undefined);
     signal.throwIfAborted();
@@ -43,5 +43,5 @@ export async function readBarrier(
     await leaderPoll.next();
     if (client?.aborted) throw unavailable("the client disconnected before a quorum of managers responded");
   }
-  while (lead.isStarting) await orAbort(leaderPoll.next(), signal);
+  while (leadership.isStarting) await orAbort(leaderPoll.next(), signal);
 }

@@ -56,14 +56,14 @@ export interface StoreMemberOptions {
   /** etcd keeps failing because of its data. */
   readonly onDamaged: () => void;
   /** Called when the leader changes or is lost. */
-  readonly onStanding: () => void;
+  readonly onLeaderChange: () => void;
   readonly clock: Clock;
   readonly log: Logger;
 }
 
 export interface OpenStore {
   readonly backend: EtcdBackend;
-  readonly standing: LeaderWatch;
+  readonly leaderWatch: LeaderWatch;
   readonly store: ObjectStore;
 }
 
@@ -75,7 +75,7 @@ export class StoreMember {
   /** The credentials that the client uses. */
   #clientAs: NodeCredentials | undefined;
   #clientAddress = "";
-  #standing: LeaderWatch | undefined;
+  #leaderWatch: LeaderWatch | undefined;
   /**
    * The etcd processes that last responded and last timed out. Only a process that has responded before counts as hung,
    * because a new one serves nothing until it has found a quorum.
@@ -90,7 +90,7 @@ export class StoreMember {
 
   /** Starts or adopts etcd, waits until it is a voting member that knows the leader, and loads all objects. */
   async open(peers: readonly string[], signal: AbortSignal): Promise<OpenStore> {
-    const { alone, clock, credentials, fence, log, nodeId, onLead, onStanding } = this.#options;
+    const { alone, clock, credentials, fence, log, nodeId, onLead, onLeaderChange } = this.#options;
     const mustStart = this.#options.forceNewCluster || !hasEtcdData(this.#options.stateDir);
     const etcd = await this.#startEtcd();
     if (this.#undo.disposed) {
@@ -113,10 +113,10 @@ export class StoreMember {
     });
     this.#undo.defer(() => watchdog.close());
     const status = (given: AbortSignal) => this.#status(etcd, watchdog, given);
-    const standing = new LeaderWatch({ status, alone, clock, onChange: onStanding });
-    this.#undo.defer(() => standing.close());
-    this.#standing = standing;
-    while (standing.current.leader === 0n || standing.current.learner) {
+    const leaderWatch = new LeaderWatch({ status, alone, clock, onChange: onLeaderChange });
+    this.#undo.defer(() => leaderWatch.close());
+    this.#leaderWatch = leaderWatch;
+    while (leaderWatch.current.leader === 0n || leaderWatch.current.learner) {
       signal.throwIfAborted();
       // Fail instead of retrying, because a user is waiting for `swarm init` or `swarm join`.
       if (mustStart && etcd.crashLoop) throw unavailable(etcd.crashLoop.message);
@@ -127,7 +127,7 @@ export class StoreMember {
     this.#undo.defer(() => backend.close());
     const store = await ObjectStore.open(backend, clock, log);
     this.#undo.defer(() => store.close());
-    return { backend, standing, store };
+    return { backend, leaderWatch, store };
   }
 
   /** The current client. Throws UNAVAILABLE before there is one. */
@@ -147,8 +147,8 @@ export class StoreMember {
 
   /** Whether etcd responds right now and knows a leader. */
   async hasLeader(): Promise<boolean> {
-    await this.#standing?.refresh();
-    return (this.#standing?.current.leader ?? 0n) !== 0n;
+    await this.#leaderWatch?.refresh();
+    return (this.#leaderWatch?.current.leader ?? 0n) !== 0n;
   }
 
   get isRestarting(): boolean {
