@@ -1,4 +1,8 @@
-/** The check before a pinned task starts: are these the files that its slot last used, and does a twin write to them? */
+/**
+ * The check before a pinned task starts: are these the files that its slot last used, and does a twin write to them?
+ * The managers keep other services away, because only they know of one that is about to restart. The node checks
+ * standalone containers, and whether two names are one directory.
+ */
 import type { PinnedDirectory, StartCheck } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf } from "../../base/errors.ts";
 import { type StartVerdict, TaskRejected } from "../../swarm/types.ts";

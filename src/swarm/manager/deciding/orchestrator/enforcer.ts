@@ -1,6 +1,7 @@
 /**
  * The constraint enforcer rejects tasks whose node no longer meets their constraints or reservations (changed labels,
- * fewer resources). The orchestrator then replaces them on other nodes.
+ * fewer resources). The orchestrator then replaces them on other nodes. A node is checked when it changes, and when a
+ * leader starts.
  */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";

@@ -4,7 +4,7 @@
  *
  * The node with the fewest tasks of the service wins, then the one with the fewest tasks overall. Nodes where the
  * service keeps failing come last. With spread preferences the nodes form a tree (zone, then rack, …), and each level
- * takes the branch with the fewest tasks of the service.
+ * takes the branch with the fewest tasks of the service. As on Docker, failures do not count in the choice of a branch.
  */
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";

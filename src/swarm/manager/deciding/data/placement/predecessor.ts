@@ -16,7 +16,10 @@ import { allPins } from "../pins/records.ts";
 const writtenSources = (task: Task): string[] =>
   nodeStorageOf(task).flatMap(({ source, writable }) => (writable ? source : []));
 
-/** The `predecessor` of the task that replaces this one. */
+/**
+ * The `predecessor` of the task that replaces this one. A task that is given up before its node has reported its start
+ * does not count as the volume's last user.
+ */
 export function asPredecessor(task: Task): Predecessor | undefined {
   const sources = hasStarted(task) ? writtenSources(task) : [];
   return sources.length > 0 ? create(PredecessorSchema, { nodeId: task.nodeId, sources }) : task.predecessor;

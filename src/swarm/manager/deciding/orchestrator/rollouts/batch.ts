@@ -1,6 +1,6 @@
 /**
- * Limits a rollout that has not passed its trial to one batch of working slots, so that a bad release cannot take a whole
- * service down. Determines which slots are in that batch, and which wait for the trial. This module is pure.
+ * Limits a rollout that has not passed its trial to one batch of working slots, so that a bad release cannot take a
+ * whole service down. Determines which slots are in that batch, and which wait for the trial. This module is pure.
  */
 import type { Rollout, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -77,6 +77,7 @@ export const isStillUnplaced = (task: Task): boolean => task.displaces === false
 /** Whether the handover of a start-first update waits, because the running successor may yet crash. */
 export function overlapsInTrial({ current, successor, cause }: OccupiedSlot, world: OrchestratorInputs): boolean {
   if (cause !== "update" || !successor || !isOnTrial(world) || !isOutdated(current, world)) return false;
+  // Two stateful tasks would be two writers, and two on the host's network would compete for its ports.
   const mayOverlap = (task: Task) => isUp(task, world) && !isStateful(task) && !usesHostNetwork(task);
   return mayOverlap(current) && mayOverlap(successor) && !hasWorkedFor(successor, OVERLAP_MS, world);
 }

@@ -1,7 +1,7 @@
 /**
  * Decides when a slot's next task keeps an earlier version instead of getting the service's spec. There are three
- * reasons: the update waits for a pinned slot's data, it waits for `skein.after`, or the rollout has not passed its trial.
- * This module is pure.
+ * reasons: the update waits for a pinned slot's data, it waits for `skein.after`, or the rollout has not passed its
+ * trial. This module is pure.
  */
 import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
@@ -92,6 +92,9 @@ function whilePrerequisiteIsAwaited(slot: SlotHistory, world: OrchestratorInputs
   return model && updateObstacle(world) !== undefined ? { model, constraints: constraintsIn(model.spec) } : undefined;
 }
 
+/**
+ * The version to keep until the rollout has passed. An added replica has none, and gets the spec even during a pause.
+ */
 function duringTrial(model: Task, world: OrchestratorInputs): EarlierVersion | undefined {
   const { service } = world;
   if (!isOnTrial(world) || service.startHold !== "" || model.desiredState === TaskState.REMOVE) return undefined;
@@ -126,7 +129,10 @@ function canRunAgain(task: Task, { service, view }: OrchestratorInputs): boolean
   );
 }
 
-/** Whether the spec would take the task's version, with its secrets and volumes, to nodes, networks, ports or addresses that it never had. */
+/**
+ * Whether the spec would take the task's version, with its secrets and volumes, to nodes, networks, ports or addresses
+ * that it never had.
+ */
 function wouldBeExposed(
   { spec: own, endpoint, serviceAnnotations }: Task,
   { service: { spec } }: OrchestratorInputs,
@@ -143,7 +149,9 @@ function wouldBeExposed(
   );
 }
 
-/** A release that no longer needs a volume also ends the pin. The task's version could then start on an empty volume. */
+/**
+ * A release that no longer needs a volume also ends the pin. The task's version could then start on an empty volume.
+ */
 const hasLostItsPin = (task: Task, { service }: OrchestratorInputs): boolean =>
   !stays(service) &&
   service.spec !== undefined &&
@@ -159,7 +167,9 @@ const knownStarts = memoize(({ service, rollout, view }: OrchestratorInputs) => 
 export const isKeptForTrial = (task: Task, world: OrchestratorInputs): boolean =>
   task.keptVersion && isOnTrial(world) && !whileDataIsAwaited(task, world) && updateObstacle(world) === undefined;
 
-/** Whether a new process has started on the data of a kept task that has yet to start. Without a node, any node counts. */
+/**
+ * Whether a new process has started on the data of a kept task that has yet to start. Without a node, any node counts.
+ */
 export function mayBeKeptTooLate(task: Task, world: OrchestratorInputs): boolean {
   if (stateOf(task) >= TaskState.STARTING || !isKeptForTrial(task, world)) return false;
   return isOvertaken(task, task.nodeId, knownStarts(world), world.service);

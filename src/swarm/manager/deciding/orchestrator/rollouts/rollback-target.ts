@@ -25,6 +25,7 @@ export function rollbackTargetAfter(service: Service, next: ServiceSpec, view: R
   if (isHeldBack(service, view)) return {};
   const { passed, begun, failed, started } = rolloutOf(service);
   const continues = continuesRollout(spec, next);
+  // A release that has not passed becomes the target only if it has run without a failure, and another one follows it.
   if (passed || (begun && !failed && !continues) || !previousSpec || !hasTrials(service)) {
     return { previousSpec: spec, previousSpecVersion: specVersion, skipped: undefined };
   }

@@ -1,6 +1,6 @@
 /**
- * Tracks the data on which new processes have started (`Rollout.started`). They may have migrated it, so only a rollback
- * may start an earlier version there. This module is pure.
+ * Tracks the data on which new processes have started (`Rollout.started`). They may have migrated it, so only a
+ * rollback may start an earlier version there. This module is pure.
  */
 import { create } from "@bufbuild/protobuf";
 import { type Service, type Task, type WrittenData, WrittenDataSchema } from "#proto/docker/swarmkit/objects_pb.js";
@@ -40,7 +40,11 @@ export function withStarts(known: readonly WrittenData[], added: readonly Start[
   return [...latest.values()].slice(0, MAX_STARTS);
 }
 
-/** Whether a later version has started on data that the task writes. An empty `nodeId` stands for any node. */
+/**
+ * Whether a later version has started on data that the task writes. An empty `nodeId` stands for any node. A local
+ * volume on another node is other data, so a cluster's other members keep their version. A bind mount may be shared
+ * storage, and counts on every node.
+ */
 export function isOvertaken(task: Task, nodeId: string, starts: readonly Start[], service: Service): boolean {
   const key = taskVersionKey(service, task);
   return writableStorage(task).some(({ source, isLocalVolume }) =>

@@ -38,6 +38,7 @@ export function observeTrial(slots: readonly Slot[], world: OrchestratorInputs):
   );
   const running = tasks.filter((task) => isDesiredRunning(task) && isUp(task, world) && !task.status?.ending);
   const begun = rollout.begun || tasks.some((task) => stateOf(task) === TaskState.RUNNING);
+  // A one-shot may never run for a whole trial. Its exit with 0 passes once no replica is left to protect.
   const hasSucceeded = isEverywhere && tasks.some((task) => stateOf(task) === TaskState.COMPLETE);
   if (hasSucceeded || hasAnyPassed(running, world)) {
     return { rollout: passed({ ...rollout, begun }), awaitsRunningTask: false };
@@ -52,7 +53,10 @@ export function observeTrial(slots: readonly Slot[], world: OrchestratorInputs):
   };
 }
 
-/** Goes from the oldest task to the first that is too young, so that only one node is asked for an early heartbeat. */
+/**
+ * Goes from the oldest task to the first that is too young, so that only one node is asked for an early heartbeat. The
+ * time is that of a single task, so a replacement starts it again.
+ */
 function hasAnyPassed(running: readonly Task[], world: OrchestratorInputs): boolean {
   const ms = trialMs(world.service);
   for (const task of running.toSorted((a, b) => stateSince(a, world) - stateSince(b, world))) {

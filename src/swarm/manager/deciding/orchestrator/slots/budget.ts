@@ -1,7 +1,7 @@
 /**
  * Decides which slots may replace their task now, within the service's update parallelism and delay (the "budget"). A
  * "turn" is the permission for one replacement, and a "move" is a replacement for a drain or a rebalance. Slots that
- * are down or being replaced use up the budget, as listed in docs/internals/slots.md. The remainder goes to updates,
+ * are down or being replaced use up the budget, as `shareOf` decides. The remainder goes to updates,
  * then to drains, then to rebalancing. This module is pure.
  *
  * For example, with a parallelism of 2: slot 1 is restarting, and slots 2 and 3 are on a drained node. With stop-first,
@@ -135,6 +135,10 @@ function servesDuringUpdate(slot: Slot, world: OrchestratorInputs): boolean {
   return !turnStops(slot, world).some(({ task }) => task === slot.current);
 }
 
+/**
+ * An update waits only for the slots that it, or a move to its version, has taken down, so it can repair a service that
+ * is down. A stop-first move also waits for other slots that are down.
+ */
 function shareOf(slot: Slot, run: UpdateRun | undefined, isDraining: boolean, world: OrchestratorInputs): BudgetShare {
   const isCutOff = awaitsLostNode(slot, world);
   const turn = isCutOff ? undefined : run?.turnOf(slot, world);

@@ -45,6 +45,7 @@ export function updateOf(task: Task, world: OrchestratorInputs): SlotUpdate {
     return "waiting";
   }
   if (!isGlobal(world.service)) return "due";
+  // A global slot never changes its node, so it is not updated while that node is paused.
   return getsNewTask(world.node(task.nodeId), world.service) ? "due" : "none";
 }
 
