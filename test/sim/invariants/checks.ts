@@ -1,4 +1,4 @@
-/** "Before a stop for a volume" in `docs/internals/slot-data.md`. */
+/** "What a move checks first" in `docs/reference/volumes.md`. */
 import { type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { WRITES_NOTHING } from "../fakes/disk.ts";
 import { NESTED_PATH } from "../fakes/machine.ts";
