@@ -1,5 +1,5 @@
 /**
- * Bundles the console's page into dist/console/, `skeind` into dist/skeind/ and the CLI into dist/skein/main.js.
+ * Bundles the console's page into dist/console/, `skeind` into dist/skeind/ and the CLI into dist/skein/.
  * `skeind` consists of main.js (the entry), daemon.js (the daemon), proxy-thread.js (the userland proxy),
  * resolver-child.js (the DNS resolver process), mount-child.js and file-copy-child.js (subprocesses that may block on
  * network file systems), and transfer-child.js and sandbox-child.js (the sandbox in which trees in use are copied).
@@ -28,6 +28,7 @@ const root = process.cwd();
 const out = join(root, "dist");
 /** The last file's modification time is compared with the sources. */
 const entries = {
+  "skein/run": "src/cli/run.ts",
   "skein/main": "src/cli/main.ts",
   "skein/doctor-actions": "src/cli/doctor/doctor-actions.ts",
   "skein/takeover-actions": "src/cli/takeover-actions.ts",

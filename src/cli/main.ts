@@ -1,10 +1,8 @@
-/**
- * The entry point of the `skein` command. `program.ts` assembles the subcommands, and `errors.ts` prints an error that
- * one of them throws.
- */
-import { reportError } from "./errors.ts";
-import { createProgram } from "./program.ts";
-import { handleOutputErrors } from "./output.ts";
+/** The entry point of the `skein` command. It is separate from `run.ts`, so that the latter's compiled code is cached. */
+import { enableCompileCache } from "node:module";
+import { codeCacheDir } from "../base/code-cache-dir.ts";
 
-handleOutputErrors();
-await createProgram().parseAsync().catch(reportError);
+enableCompileCache(codeCacheDir);
+// The specifier is a variable, so that the bundler does not inline the module.
+const file = `./run.${import.meta.url.endsWith(".ts") ? "ts" : "js"}`;
+await import(file);

@@ -2,36 +2,52 @@
 import { Command } from "commander";
 import { invalid } from "../base/errors.ts";
 import { VERSION_TEXT } from "../engine/version.ts";
-import { alertsCommand } from "./alerts.ts";
 import { addUsageHints } from "./args.ts";
-import { completionCommand } from "./completion.ts";
-import { composeCommand } from "./compose/command.ts";
-import { consoleCommand } from "./console.ts";
-import { deployCommand } from "./deploy/command.ts";
-import { doctorCommand } from "./doctor/command.ts";
 import { contextOption, type EngineFlags, hostOption } from "./engine-selection.ts";
 import { addExamples } from "./examples.ts";
-import { flowsCommand } from "./flows.ts";
-import { forwardCommand } from "./forward.ts";
-import { hostsCommand } from "./hosts/command.ts";
-import { httpsCommand } from "./https.ts";
-import { jobCommand } from "./jobs.ts";
-import { labCommand } from "./lab.ts";
-import { logsCommand } from "./logs.ts";
-import { manCommand } from "./man.ts";
-import { nodeCommand, rebalanceCommand } from "./moves.ts";
-import { oldCopyCommand } from "./old-copies.ts";
-import { policyCommand } from "./policy.ts";
-import { releasesCommand, rollbackCommand } from "./releases/command.ts";
-import { serviceCommand } from "./service.ts";
-import { showCommand, statusCommand } from "./show/command.ts";
-import { startCommand } from "./start.ts";
-import { swarmCommand } from "./swarm.ts";
-import { takeoverCommand } from "./takeover.ts";
-import { traceCommand } from "./trace.ts";
-import { versionCommand } from "./version.ts";
-import { waitCommand } from "./wait.ts";
-import { watchCommand } from "./watch.ts";
+
+const groups: Record<string, Record<string, () => Promise<Command>>> = {
+  "Daily work:": {
+    deploy: async () => (await import("./deploy/command.ts")).deployCommand(),
+    releases: async () => (await import("./releases/command.ts")).releasesCommand(),
+    rollback: async () => (await import("./releases/command.ts")).rollbackCommand(),
+    compose: async () => (await import("./compose/command.ts")).composeCommand(),
+    status: async () => (await import("./show/command.ts")).statusCommand(),
+    doctor: async () => (await import("./doctor/command.ts")).doctorCommand(),
+    alerts: async () => (await import("./alerts.ts")).alertsCommand(),
+    wait: async () => (await import("./wait.ts")).waitCommand(),
+    logs: async () => (await import("./logs.ts")).logsCommand(),
+    forward: async () => (await import("./forward.ts")).forwardCommand(),
+    console: async () => (await import("./console.ts")).consoleCommand(),
+  },
+  "Services, nodes and data:": {
+    service: async () => (await import("./service.ts")).serviceCommand(),
+    node: async () => (await import("./moves.ts")).nodeCommand(),
+    job: async () => (await import("./jobs.ts")).jobCommand(),
+    https: async () => (await import("./https.ts")).httpsCommand(),
+    rebalance: async () => (await import("./moves.ts")).rebalanceCommand(),
+    "old-copy": async () => (await import("./old-copies.ts")).oldCopyCommand(),
+    swarm: async () => (await import("./swarm.ts")).swarmCommand(),
+  },
+  "Networks and diagnosis:": {
+    trace: async () => (await import("./trace.ts")).traceCommand(),
+    show: async () => (await import("./show/command.ts")).showCommand(),
+    flows: async () => (await import("./flows.ts")).flowsCommand(),
+    policy: async () => (await import("./policy.ts")).policyCommand(),
+    watch: async () => (await import("./watch.ts")).watchCommand(),
+  },
+  "Setup and the lab:": {
+    hosts: async () => (await import("./hosts/command.ts")).hostsCommand(),
+    takeover: async () => (await import("./takeover.ts")).takeoverCommand(),
+    start: async () => (await import("./start.ts")).startCommand(),
+    lab: async () => (await import("./lab.ts")).labCommand(),
+  },
+  "About this command:": {
+    version: async () => (await import("./version.ts")).versionCommand(),
+    completion: async () => (await import("./completion.ts")).completionCommand(),
+    man: async () => (await import("./man.ts")).manCommand(),
+  },
+};
 
 /** These commands act on the host where they run, whichever engine is selected. */
 const localCommands = ["start", "lab", "swarm", "takeover"];
@@ -54,50 +70,22 @@ function applyGlobalOptions(program: Command, command: Command): void {
   }
 }
 
-export function createProgram(): Command {
+/** If `invoked` names a subcommand, the others are left out, because loading them takes longer than most commands. */
+export async function createProgram(invoked = ""): Promise<Command> {
   const program = new Command("skein")
     .enablePositionalOptions()
     .description("Inspect and manage Skein engines, and run a multi-host lab on one machine")
     .option(...hostOption)
     .option(`-c, ${contextOption[0]}`, contextOption[1])
-    .hook("preAction", applyGlobalOptions)
-    .commandsGroup("Daily work:")
-    .addCommand(deployCommand())
-    .addCommand(releasesCommand())
-    .addCommand(rollbackCommand())
-    .addCommand(composeCommand())
-    .addCommand(statusCommand())
-    .addCommand(doctorCommand())
-    .addCommand(alertsCommand())
-    .addCommand(waitCommand())
-    .addCommand(logsCommand())
-    .addCommand(forwardCommand())
-    .addCommand(consoleCommand())
-    .commandsGroup("Services, nodes and data:")
-    .addCommand(serviceCommand())
-    .addCommand(nodeCommand())
-    .addCommand(jobCommand())
-    .addCommand(httpsCommand())
-    .addCommand(rebalanceCommand())
-    .addCommand(oldCopyCommand())
-    .addCommand(swarmCommand())
-    .commandsGroup("Networks and diagnosis:")
-    .addCommand(traceCommand())
-    .addCommand(showCommand())
-    .addCommand(flowsCommand())
-    .addCommand(policyCommand())
-    .addCommand(watchCommand())
-    .commandsGroup("Setup and the lab:")
-    .addCommand(hostsCommand())
-    .addCommand(takeoverCommand())
-    .addCommand(startCommand())
-    .addCommand(labCommand())
-    .commandsGroup("About this command:")
-    .addCommand(versionCommand())
-    .addCommand(completionCommand())
-    .addCommand(manCommand())
-    .helpCommand(true)
-    .version(VERSION_TEXT);
+    .hook("preAction", applyGlobalOptions);
+  const describesOthers = invoked === "completion" || invoked === "man";
+  const isAlone = !describesOthers && Object.values(groups).some((commands) => Object.hasOwn(commands, invoked));
+  for (const [heading, commands] of Object.entries(groups)) {
+    program.commandsGroup(heading);
+    for (const [name, load] of Object.entries(commands))
+      if (!isAlone || name === invoked) program.addCommand(await load());
+  }
+  program.helpCommand(true).version(VERSION_TEXT);
   addUsageHints(program, "skein");
   addExamples(program, "skein");
   return program;

@@ -4,16 +4,15 @@
  */
 import { enableCompileCache, flushCompileCache } from "node:module";
 import { fileURLToPath } from "node:url";
+import { codeCacheDir } from "../base/code-cache-dir.ts";
 import { loadWithCodeCache } from "./code-cache.ts";
 
 type Daemon = typeof import("./daemon.ts");
 const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
-// The cache lives next to the code and is equally trusted. In /tmp, other users could plant code that root then runs.
-const cacheDir = pathOf("../../node_modules/.cache/skein");
 
 async function load(): Promise<{ exports: Daemon; keep: () => void }> {
-  if (!import.meta.url.endsWith(".ts")) return loadWithCodeCache<Daemon>(pathOf("./daemon.js"), cacheDir);
-  enableCompileCache(cacheDir);
+  if (!import.meta.url.endsWith(".ts")) return loadWithCodeCache<Daemon>(pathOf("./daemon.js"), codeCacheDir);
+  enableCompileCache(codeCacheDir);
   // The specifier is a variable, so that the bundler does not inline the module.
   const file = "./daemon.ts";
   return { exports: await import(file), keep: flushCompileCache };

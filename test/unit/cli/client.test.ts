@@ -53,7 +53,14 @@ const engine = createServer(({ method, url = "" }, response) => {
 
 before(async () => {
   await runCommand(["bin/build"]);
-  for (const path of ["bin/node", "bin/skein", "package.json", "dist/skein/main.js", "dist/skeind/main.js"])
+  for (const path of [
+    "bin/node",
+    "bin/skein",
+    "package.json",
+    "dist/skein/main.js",
+    "dist/skein/run.js",
+    "dist/skeind/main.js",
+  ])
     cpSync(path, join(dir, path));
   const relay = `process.stdin.pipe(require("net").connect("${socket}")).pipe(process.stdout)`;
   writeFileSync(join(dir, "ssh"), `#!/bin/sh\nexec node -e '${relay}'\n`, { mode: 0o755 });

@@ -52,8 +52,9 @@ const scripts = {
     await import(${source("cli/lab-actions.ts")});
     await import(${source("lab/preflight.ts")});
     await import(${source("cli/swarm-actions.ts")});
+    const program = await createProgram();
     ${dropRoot}
-    await createProgram().parseAsync(process.argv.slice(1), { from: "user" }).catch(reportError);`,
+    await program.parseAsync(process.argv.slice(1), { from: "user" }).catch(reportError);`,
   skeind: `const { runDaemon } = await import(${source("daemon/daemon.ts")});
     ${dropRoot}
     process.exit(await runDaemon(process.argv.slice(1), () => {}));`,

@@ -15,8 +15,8 @@ import { writeStderr } from "../../../src/cli/output.ts";
 import { createProgram } from "../../../src/cli/program.ts";
 import { writeCertificates } from "../../support/certificates.ts";
 
-test("the help lists the daily commands first, and every command in a group", () => {
-  const help = createProgram().helpInformation();
+test("the help lists the daily commands first, and every command in a group", async () => {
+  const help = (await createProgram()).helpInformation();
   assert.deepEqual(help.match(/^\w.*:$/gm)?.slice(0, 2), ["Options:", "Daily work:"]);
   assert.doesNotMatch(help, /^Commands:/m);
 });

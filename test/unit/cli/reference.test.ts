@@ -13,8 +13,8 @@ function commandsOf(command: Command, path = "skein"): (readonly [string, Comman
   return [[path, command], ...command.commands.flatMap((child) => commandsOf(child, `${path} ${child.name()}`))];
 }
 
-test("every --help page ends with its examples", () => {
-  const commands = commandsOf(createProgram());
+test("every --help page ends with its examples", async () => {
+  const commands = commandsOf(await createProgram());
   assert.deepEqual(Object.keys(examples).sort(), commands.map(([path]) => path).sort());
   for (const [path, command] of commands) {
     let help = "";
@@ -29,8 +29,8 @@ test("every --help page ends with its examples", () => {
   }
 });
 
-test("the reference, the manual page and completion offer the options of --help, with the same defaults", () => {
-  const program = createProgram();
+test("the reference, the manual page and completion offer the options of --help, with the same defaults", async () => {
+  const program = await createProgram();
   const byPath = new Map(commandsOf(program));
   for (const { path, options } of describeCommands(program)) {
     const command = byPath.get(nameOf(path)) as Command;
@@ -45,9 +45,9 @@ test("the reference, the manual page and completion offer the options of --help,
   }
 });
 
-test("the parser accepts every example", () => {
+test("the parser accepts every example", async () => {
   for (const example of Object.values(examples).flat()) {
-    const program = createProgram();
+    const program = await createProgram();
     let ran = "";
     for (const [path, command] of commandsOf(program)) {
       command.exitOverride().action(() => {
@@ -72,8 +72,8 @@ const row = (term = "", description = "") => `| \`${term}\` | ${description} |\n
 const JSON_ROW = row("--json", "print JSON");
 const nameOf = (path: readonly string[]) => ["skein", ...path].join(" ");
 
-function reference(introduction: string): string {
-  const program = createProgram();
+async function reference(introduction: string): Promise<string> {
+  const program = await createProgram();
   const byPath = new Map(commandsOf(program));
   const commands = describeCommands(program).slice(1);
   const optionRows = ({ options }: CommandDescription) =>
@@ -114,11 +114,19 @@ function reference(introduction: string): string {
   return sections.join("\n");
 }
 
-test("docs/reference/commands.md describes every command; --update regenerates it", () => {
+test("docs/reference/commands.md describes every command; --update regenerates it", async () => {
   const path = new URL("../../../docs/reference/commands.md", import.meta.url);
   const page = readFileSync(path, "utf8");
   const [introduction = ""] = page.split("\n## ");
-  const expected = `${introduction}\n${reference(introduction)}`;
+  const expected = `${introduction}\n${await reference(introduction)}`;
   if (flags.update) writeFileSync(path, expected);
   else assert.equal(page, expected);
+});
+
+test("a command that is loaded alone has the help that it has among the others", async () => {
+  for (const command of (await createProgram()).commands) {
+    const { commands } = await createProgram(command.name());
+    assert.equal(commands.length > 1, ["completion", "man"].includes(command.name()), command.name());
+    assert.equal(commands.find((it) => it.name() === command.name())?.helpInformation(), command.helpInformation());
+  }
 });
