@@ -98,7 +98,7 @@ function Rollback({ stack, release, close }: RollbackProps) {
       isCurrent = false;
     };
   }, [stack, choice]);
-  const { services = [], started = [], undecided = [] } = plan ?? {};
+  const { services = [], started = [], cancelled = [], undecided = [] } = plan ?? {};
   const changed = [...services.map(({ name }) => name), ...started];
   const words = [...choice.services, ...choice.excluded.flatMap((name) => ["--exclude", name])];
   return (
@@ -109,7 +109,7 @@ function Rollback({ stack, release, close }: RollbackProps) {
       run={() => apply({ ...choice, fingerprint: plan?.fingerprint })}
       close={close}
       danger={services.some(isRiskyChange) || choice.services.length > 0}
-      disabled={changed.length === 0 || undecided.length > 0}
+      disabled={changed.length + cancelled.length === 0 || undecided.length > 0}
       command={`skein rollback ${[stack, String(release), ...words].map(shellWord).join(" ")}`}
     >
       <Failure text={error} />
@@ -140,15 +140,18 @@ function Rollback({ stack, release, close }: RollbackProps) {
 }
 
 function RollbackEffects({ plan }: { readonly plan: RollbackPlan<PlanView> }) {
-  const { contents, jobsSince, kept, missing, services, started, undecided } = plan;
+  const { cancelled, contents, jobsSince, kept, missing, services, started, undecided } = plan;
   return (
     <div class="difference">
-      {services.length + started.length + undecided.length === 0 && <p class="verdict">Nothing needs to change.</p>}
+      {services.length + started.length + cancelled.length + undecided.length === 0 && (
+        <p class="verdict">Nothing needs to change.</p>
+      )}
       {contents.length > 0 && <p>Earlier content: {list(contents.map(({ kind, name }) => `${kind} ${name}`))}.</p>}
       {services.map((service) => (
         <ServiceChange key={service.name} service={service} />
       ))}
       {started.length > 0 && <p>Left stopped by a deploy, and started again: {list(started)}.</p>}
+      {cancelled.length > 0 && <p>Jobs whose pending runs are cancelled: {list(cancelled)}.</p>}
       {jobsSince.length > 0 && <p class="warn">Jobs that have run since, and are not undone: {list(jobsSince)}.</p>}
       {kept.map(({ name, reason }) => (
         <p key={name} class="soft">
@@ -157,7 +160,7 @@ function RollbackEffects({ plan }: { readonly plan: RollbackPlan<PlanView> }) {
       ))}
       {missing.length > 0 && <p class="soft">Removed since, and not created again: {list(missing)}.</p>}
       <p class="soft">
-        Data and replica counts stay as they are, and so do the mounts and constraints of pinned services.
+        Data and replica counts stay as they are, and pinned services keep their volumes and constraints.
       </p>
     </div>
   );

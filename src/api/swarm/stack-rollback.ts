@@ -4,10 +4,16 @@ import { int, list, optional, str, struct } from "../../base/go-json.ts";
 import { comparableSpec, fingerprintOf } from "../../base/stacks/specs.ts";
 import type { RollbackChoice, RollbackPlan } from "../../base/stacks/types.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
-import { defaultRollbackTarget, RESTORABLE_RELEASES, storeRelease } from "../../swarm/releases/history.ts";
+import {
+  defaultRollbackTarget,
+  RESTORABLE_RELEASES,
+  servicesOfStack,
+  storeRelease,
+} from "../../swarm/releases/history.ts";
 import type { ReleaseRecord } from "../../swarm/releases/records.ts";
 import { imageIdentity } from "../../swarm/releases/restored-spec.ts";
 import { type RollbackSteps, rollbackSteps } from "../../swarm/releases/rollback.ts";
+import { isJob } from "../../swarm/manager/common/tasks.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import { versionOf } from "../../swarm/store/objects.ts";
@@ -18,6 +24,7 @@ import { controlOf, findService, type SwarmApi, swarmRoute } from "./lookup.ts";
 import { rehearseSpecs } from "./stack-plan.ts";
 import { dataOutlook, inspectedSpec } from "./stack-preview.ts";
 import { beginRelease, judgedReleases, nowOf, releaseSummary, saveRelease } from "./stack-releases.ts";
+import { listVerdicts } from "./verdicts.ts";
 
 const choiceFields = { release: optional(int), services: list(str), excluded: list(str) };
 
@@ -27,7 +34,10 @@ function findTarget(stack: string, releases: readonly ReleaseRecord[], number: n
     throw notFound(`the stack ${stack} has no releases; only skein deploy and the console record them`);
   const target = number === undefined ? defaultRollbackTarget(releases) : releases.find((it) => it.number === number);
   if (target?.services) return target;
-  const wanted = number === undefined ? "earlier good release that was not rolled back" : `release ${number}`;
+  const wanted =
+    number === undefined
+      ? "good release before the one that it runs now, other than those that were rolled back"
+      : `release ${number}`;
   if (!target) throw notFound(`${stack} has no ${wanted}; ${hint}`);
   const isOld = releases.length - releases.indexOf(target) > RESTORABLE_RELEASES;
   const reason = isOld ? `only the last ${RESTORABLE_RELEASES} can be` : "its specs were not saved";
@@ -49,28 +59,30 @@ async function planRollback(api: SwarmApi, stack: string, choice: RollbackChoice
   const releases = judgedReleases(control, stack, nowOf(api));
   const target = findTarget(stack, releases, choice.release);
   const later = releases.filter(({ number }) => number > target.number);
-  const { updates, problems, ...effects } = rollbackSteps(control, stack, target, later, choice);
+  const verdicts = servicesOfStack(control, stack).length > 0 ? listVerdicts(control, stack, nowOf(api)).services : [];
+  const failed = verdicts.flatMap(({ name, state }) => (state === "failed" ? name : []));
+  const { updates, problems, unrestored, ...effects } = rollbackSteps(control, stack, target, later, choice, failed);
   const specs = updates.map(({ spec }) => spec);
   const { previews, problems: refusals } = await rehearseSpecs(api, control.draft(), specs);
   const obstacles = [...problems, ...refusals, ...(await missingImages(api, control, updates))];
   if (obstacles.length > 0) throw invalid([...obstacles, "Nothing was changed"].join("\n"));
 
   const ordered = [...previews.keys()].flatMap((name) => updates.filter(({ service }) => nameOf(service) === name));
-  const services = ordered.map(({ service, spec }) => {
+  const services = ordered.map(({ service, spec, warnings }) => {
     const preview = previews.get(nameOf(service));
     return {
       name: nameOf(service),
       before: service.spec && comparableSpec(inspectedSpec(service.spec)),
       after: comparableSpec(inspectedSpec(spec)),
       changed: true,
-      warnings: dataOutlook(control, spec).warnings,
+      warnings: [...dataOutlook(control, spec).warnings, ...warnings],
       ...(preview && { plan: preview }),
     };
   });
   const shown = services.map(({ before, after }) => [before, after]);
-  const fingerprint = fingerprintOf([target.number, shown, effects.started, effects.undecided]);
+  const fingerprint = fingerprintOf([target.number, shown, effects.started, effects.cancelled, effects.undecided]);
   const plan: RollbackPlan<PlanView> = { ...effects, target: releaseSummary(target, releases), services, fingerprint };
-  return { plan, updates: ordered };
+  return { plan, updates: ordered, unrestored };
 }
 
 export function stackRollbackRoutes(api: SwarmApi): ApiRoute[] {
@@ -88,19 +100,24 @@ export function stackRollbackRoutes(api: SwarmApi): ApiRoute[] {
       const { lock, fingerprint, ...choice } = await request.json(
         struct({ ...choiceFields, lock: str, fingerprint: str }),
       );
-      const { plan, updates } = await planRollback(api, stack, choice);
+      const { plan, updates, unrestored } = await planRollback(api, stack, choice);
       if (plan.fingerprint !== fingerprint) throw conflict(`the stack ${stack} has changed since the plan was made`);
       if (plan.undecided.length > 0)
         throw invalid(`name or exclude ${plan.undecided.map(({ name }) => name).join(" and ")}`);
-      const changed = [...new Set([...plan.services.map(({ name }) => name), ...plan.started])].sort();
+      const restored = new Set([...plan.services.map(({ name }) => name), ...plan.started]);
+      const changed = [...restored, ...plan.cancelled].sort();
       if (changed.length === 0) throw invalid("nothing needs to change");
 
       const { number, commit } = plan.target;
       const isPartial = choice.services.length > 0 && plan.kept.some(({ isLeftOut }) => isLeftOut);
-      const awaited = changed.filter((name) => plan.started.includes(name) || !findService(control, name).stopped);
+      const awaited = [...new Set([...restored, ...unrestored])].filter(
+        (name) => plan.started.includes(name) || !findService(control, name).stopped,
+      );
       const start = { lock, commit, changed, awaited, stopped: [], restores: { number, isPartial } };
       const release = await beginRelease(control, stack, start, nowOf(api));
       try {
+        for (const job of plan.cancelled.map((name) => findService(control, name)))
+          await (isJob(job) ? control.stopJob(job.id) : control.stopService(job.id));
         for (const { service, spec } of updates) {
           // The managers also write a service, for example its update's status. Only a new spec is a conflict.
           const stored = findService(control, service.id);

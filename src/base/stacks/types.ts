@@ -107,6 +107,8 @@ export interface RollbackEffects {
   readonly undecided: readonly { readonly name: string; readonly changes: readonly string[] }[];
   /** The services that a deploy has left stopped. */
   readonly started: readonly string[];
+  /** The jobs whose runs belong to a later release, and still wait or retry. */
+  readonly cancelled: readonly string[];
   /** The release's services that have been removed since. */
   readonly missing: readonly string[];
   /** The secrets and configs whose earlier content returns. */

@@ -14,7 +14,7 @@ import { CommandLock, planAgain } from "../releases/command-lock.ts";
 import { applyDeploy } from "./apply.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
-import { printDomains } from "./domains.ts";
+import { printProjectDomains } from "./domains.ts";
 import { ProjectImages } from "./images.ts";
 import { findJobWriters } from "./job-writers.ts";
 import { describeServiceImage, findManagerImage } from "./manager-images.ts";
@@ -133,7 +133,7 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
     ({ after }) => deployedSpec(after, "").EndpointSpec.Ports.length > 0,
   );
   for (const service of publishing) await printAddresses(target, service.name, swarm);
-  await printDomains(target, stack, services);
+  await printProjectDomains(target, stack);
   if (running.services.length === 0 && swarm.containers.length > 0) writeStdout(FIRST_DEPLOY_HINT);
 }
 

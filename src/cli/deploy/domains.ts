@@ -12,6 +12,7 @@ import type { DomainStatus, HttpsStatus } from "../../swarm/https/types.ts";
 import { domainDetails, readHttpsStatus } from "../https.ts";
 import { writeStderr, writeStdout } from "../output.ts";
 import type { ServiceDraft, StackDraft } from "./translate/draft.ts";
+import { swarmServiceName } from "./translate/inputs.ts";
 
 /** An order takes a few seconds. */
 const WAIT_MS = 30_000;
@@ -41,12 +42,18 @@ const setsPassword = ({ source, existing }: ServiceDraft): boolean =>
   ![undefined, existing?.Labels[PASSWORD_LABEL]].includes(source.deploy.labels[PASSWORD_LABEL]) &&
   existing !== undefined;
 
+export function printProjectDomains(target: EngineAddress, stack: StackDraft): Promise<void> {
+  const sites = stack.services.filter(({ source }) => domainsOf(source.deploy.labels).length > 0);
+  const names = sites.map(({ name }) => swarmServiceName(stack.project, name));
+  return printDomains(target, names, stack.services.some(setsPassword));
+}
+
 export async function printDomains(
   target: EngineAddress,
-  stack: StackDraft,
   services: readonly string[],
+  hasNewPassword: boolean,
 ): Promise<void> {
-  if (stack.services.every(({ source }) => domainsOf(source.deploy.labels).length === 0)) return;
+  if (services.length === 0) return;
   let domains: DomainStatus[] = [];
   let problems = ["the state of the proxies is unknown"];
   const isSettled = ({ proxies, outdatedProxies }: HttpsStatus) =>
@@ -65,7 +72,7 @@ export async function printDomains(
   }
   writeStdout(domains.map((domain) => `${printableLine(domainLine(domain))}\n`).join(""));
   writeStderr(problems.map((problem) => `warning: ${printableLine(problem)}\n`).join(""));
-  if (problems.length > 0 && stack.services.some(setsPassword)) {
+  if (problems.length > 0 && hasNewPassword) {
     writeStderr("skein: the new password is not in force on every node; see skein doctor\n");
     process.exitCode = 1;
   }

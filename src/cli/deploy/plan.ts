@@ -89,7 +89,6 @@ export const planDetail = (text: string): string => planRow("", `  ${text}`);
 export function planLines(plan: DeployPlan): string[] {
   const { comparison, removed } = plan;
   const isDeployed = planHasChanges(plan);
-  const specs = comparison.services.map(({ after }) => deployedSpec(after, ""));
   return [
     ...comparison.networks.map((name) => planRow("create", `network ${name}`)),
     ...comparison.contents.map(({ kind, name, isNew }) => planRow(isNew ? "create" : "change", `${kind} ${name}`)),
@@ -105,20 +104,25 @@ export function planLines(plan: DeployPlan): string[] {
       ...consequenceLines(service, plan),
     ]),
     ...(plan.resumed ?? []).map((name) => planRow("start", `${name}, which is stopped`)),
-    ...specs.flatMap(({ Name, Labels, EndpointSpec }) =>
-      EndpointSpec.Ports.map((port) => {
-        const addresses = boundAddresses(Labels, port)?.join(", ") ?? "all addresses";
-        const nodes = port.PublishMode === "host" ? "its nodes" : "every node";
-        const published = `${port.PublishedPort || "a free port"}/${port.Protocol}`;
-        return planRow("publish", `${published} on ${addresses} of ${nodes}, to ${Name}:${port.TargetPort}`);
-      }),
-    ),
+    ...publishLines(comparison.services),
     ...comparison.others.map((name) =>
       removed.includes(name)
         ? planRow("remove", `service ${name}; its volumes are kept`)
         : planRow("left over", `service ${name}; --prune removes it once no profile has it`),
     ),
   ];
+}
+
+export function publishLines(services: readonly ComparedService[]): string[] {
+  const specs = services.map(({ after }) => deployedSpec(after, ""));
+  return specs.flatMap(({ Name, Labels, EndpointSpec }) =>
+    EndpointSpec.Ports.map((port) => {
+      const addresses = boundAddresses(Labels, port)?.join(", ") ?? "all addresses";
+      const nodes = port.PublishMode === "host" ? "its nodes" : "every node";
+      const published = `${port.PublishedPort || "a free port"}/${port.Protocol}`;
+      return planRow("publish", `${published} on ${addresses} of ${nodes}, to ${Name}:${port.TargetPort}`);
+    }),
+  );
 }
 
 function volumeLines({ comparison: { services }, swarm }: DeployPlan): string[] {

@@ -1,11 +1,14 @@
 /** The steps of `skein rollback`. The managers plan and apply it, because they have the release's specs. */
 import { type EngineAddress, formatAddress } from "../../base/engine-client.ts";
 import { invalid } from "../../base/errors.ts";
+import { domainsOf } from "../../base/net/https-labels.ts";
 import { shellWord } from "../../base/quoting.ts";
 import { loadStack, previewRollback, type RunningStack } from "../../base/stacks/running.ts";
 import { type RollbackChoice, type RollbackPlan, releaseResultText } from "../../base/stacks/types.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
-import { asText, planDetail, planRow, servicePlanLines } from "../deploy/plan.ts";
+import { printDomains } from "../deploy/domains.ts";
+import { deployedSpec } from "../deploy/translate/inputs.ts";
+import { asText, planDetail, planRow, publishLines, servicePlanLines } from "../deploy/plan.ts";
 import { writeStdout } from "../output.ts";
 import type { WaitFlags } from "../wait.ts";
 import { CommandLock, planAgain } from "./command-lock.ts";
@@ -26,11 +29,13 @@ function rollbackLines(plan: RollbackPlan<PlanView>, networks: RunningStack["net
       ...servicePlanLines(service, false, { networks, started: [], completing: [] }),
       ...service.warnings.map((warning) => planDetail(`warning: ${warning}`)),
     ]),
+    ...publishLines(plan.services),
+    ...plan.cancelled.map((name) => planRow("cancel", `the pending run of ${name}, unless you --exclude it`)),
     ...plan.started.map((name) => planRow("start", `service ${name}, which a deploy has left stopped`)),
     ...plan.kept.map(({ name, reason }) => planRow("stays", `${name}: ${reason}`)),
     ...plan.missing.map((name) => planRow("absent", `${name}: it was removed, and a rollback creates no service`)),
     "",
-    "Data and replica counts stay as they are, and so do the mounts and constraints of pinned services.",
+    "Data and replica counts stay as they are, and pinned services keep their volumes and constraints.",
     ...(jobs ? [`Jobs that have run since release ${number}, and are not undone: ${jobs}`] : []),
   ];
 }
@@ -72,14 +77,23 @@ export async function rollBackStack(target: EngineAddress, stack: string, given:
       `Back to release ${number}: ${origin.filter(Boolean).join(", ")}`,
     ];
     writeStdout(asText([...heading, "", ...rollbackLines(plan, networks), ""]));
-    if (plan.services.length + plan.started.length === 0) return void writeStdout("Nothing needs to change.\n");
+    if (plan.services.length + plan.started.length + plan.cancelled.length === 0)
+      return void writeStdout("Nothing needs to change.\n");
     if (flags.dryRun) return;
 
     await (flags.yes ? lock.awaitTurn() : lock.confirm(`Roll ${stack} back to release ${number}?`));
     const release = await lock.rollBack(given, plan.fingerprint);
     if (release) {
       writeStdout(`Rolling back ${stack}, as release ${release.number}\n`);
-      return void (await lock.awaitRelease(flags, release.awaited));
+      const isReady = await lock.awaitRelease(flags, release.awaited);
+      const sites = plan.services.filter(({ after }) => domainsOf(deployedSpec(after, "").Labels).length > 0);
+      if (isReady)
+        await printDomains(
+          target,
+          sites.map(({ name }) => name),
+          false,
+        );
+      return;
     }
     planAgain(flags, "rollback");
     await lock.unlock();

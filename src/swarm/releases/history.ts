@@ -1,8 +1,8 @@
 /** Adds releases to a stack's history, and decides which of them a rollback restores by default. */
-import { JobRun_State, type Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { JobRun_State, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { MAX_SECRET_BYTES } from "../manager/serving/control/dependencies.ts";
-import { hasNoReplicas, iterationOf, recordOf } from "../manager/deciding/jobs/record.ts";
+import { hasNoReplicas, isOfCurrentRun, iterationOf, recordOf } from "../manager/deciding/jobs/record.ts";
 import { isJob } from "../manager/common/tasks.ts";
 import { stackOf } from "../specs/start-order.ts";
 import { nameOf } from "../status/names.ts";
@@ -25,11 +25,15 @@ export const servicesOfStack = (control: Pick<ControlApi, "services">, stack: st
     .filter(({ spec }) => stackOf(spec) === stack)
     .sort((first, second) => (nameOf(first) < nameOf(second) ? -1 : 1));
 
-/** Undefined unless the service is a job whose latest deploy or request has started a run. */
-export function latestRunNumber(service: Service): number | undefined {
+/** The number of a job's latest run, if it has had one. A run that has only waited does not count. */
+export function latestRunNumber(service: Service, tasks: readonly Task[]): number | undefined {
   const run = recordOf(service);
-  const hasRun = run ? run.state !== JobRun_State.NONE : !hasNoReplicas(service.spec) && service.startHold === "";
-  return isJob(service) && hasRun ? Number(iterationOf(service)) : undefined;
+  const hasRun = run ? run.state !== JobRun_State.NONE : !hasNoReplicas(service.spec);
+  const hasStarted = (task: Task) =>
+    task.serviceId === service.id && isOfCurrentRun(task, service) && task.nodeId !== "";
+  const hasOnlyWaited = service.startHold !== "" || (run?.state === JobRun_State.STOPPED && !tasks.some(hasStarted));
+  const number = Number(iterationOf(service)) - (hasOnlyWaited ? 1 : 0);
+  return isJob(service) && hasRun && number >= 0 ? number : undefined;
 }
 
 export function withNetworkTargets(spec: ServiceSpec, replace: (target: string) => string | undefined): ServiceSpec {

@@ -5,7 +5,7 @@
 import { conflict } from "../../base/errors.ts";
 import type { LockRequest } from "../../base/stacks/types.ts";
 import type { ControlApi } from "../types.ts";
-import { decodeLock, LOCK_PREFIX, type LockRecord, lockRecordName } from "./records.ts";
+import { decodeLock, LOCK_PREFIX, type LockRecord, lockRecordName, type ReleaseSource } from "./records.ts";
 
 const LEASE_MS = 45_000;
 /** Clients poll more often, to notice a takeover. */
@@ -16,13 +16,13 @@ type LockStore = Pick<ControlApi, "internalSecrets" | "putInternalSecret" | "cat
 /** Another manager may have written the time, or this one before its clock was set back. */
 const ageOf = ({ renewedMs }: LockRecord, now: number): number => Math.abs(now - renewedMs);
 
-function storedLock(control: LockStore, stack: string) {
+function storedLock(control: ReleaseSource, stack: string) {
   const name = lockRecordName(stack);
   const stored = control.internalSecrets(name).find((secret) => secret.name === name);
   return { name, version: stored?.version ?? 0n, lock: stored && decodeLock(stored.data) };
 }
 
-export function liveLock(control: LockStore, stack: string, now: number): LockRecord | undefined {
+export function liveLock(control: ReleaseSource, stack: string, now: number): LockRecord | undefined {
   const { lock } = storedLock(control, stack);
   return lock && ageOf(lock, now) < LEASE_MS ? lock : undefined;
 }

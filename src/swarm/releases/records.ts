@@ -8,9 +8,7 @@ import * as z from "zod";
 import { type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { memoize } from "../../base/collections/memo.ts";
 import { isJob } from "../manager/common/tasks.ts";
-import { stackOf } from "../specs/start-order.ts";
-import { type InternalSecret, internalSecrets, putInternalSecret } from "../store/internal-secrets.ts";
-import type { Transaction } from "../store/transaction.ts";
+import type { InternalSecret } from "../store/internal-secrets.ts";
 
 const RELEASE_PREFIX = "releases/";
 export const LOCK_PREFIX = "deploy-locks/";
@@ -87,12 +85,3 @@ export const restorableSpecs = (release: ReleaseRecord): ServiceSpec[] =>
 /** The specs of all stacks' releases, whose secrets, configs and images must survive pruning. */
 export const retainedSpecs = (source: ReleaseSource): ServiceSpec[] =>
   source.internalSecrets(RELEASE_PREFIX).flatMap(({ data }) => restorableSpecs(decodeRelease(data)));
-
-/** Removes a stack's releases with its last service. One that is being applied stays, as it may replace every service. */
-export function removeReleasesOfEmptyStack(tx: Transaction, stack: string): void {
-  if (stack === "" || tx.all("service").some(({ spec }) => stackOf(spec) === stack)) return;
-  for (const { name, data } of internalSecrets(tx, releaseRecordName(stack, ""))) {
-    const { result, services } = decodeRelease(data);
-    if (result || services) putInternalSecret(tx, name, undefined);
-  }
-}

@@ -1,8 +1,9 @@
 /** Builds the spec that a rollback gives a service: the release's code with the present data and size. Pure. */
+import { posix } from "node:path";
 import { clone, create, equals } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { PlacementSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { type Mount, Mount_Type, PlacementSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { splitDomain } from "../../base/image-reference.ts";
 import type { LabelName } from "../../base/labels/table.ts";
 import { domainsOf, PASSWORD_LABEL } from "../../base/net/https-labels.ts";
@@ -53,6 +54,36 @@ function restoreImage(restored: ContainerSpec, present: ContainerSpec): void {
     restored.pullOptions = present.pullOptions;
 }
 
+/** The release's data mounts at paths where nothing is mounted now. Without them, its code would write to the container. */
+export function returningMounts(present: ServiceSpec, saved: ServiceSpec): Mount[] {
+  const mountsOf = ({ task }: ServiceSpec) => containerOf(task)?.mounts ?? [];
+  const pathOf = ({ target }: Mount) => posix.resolve("/", target);
+  const mounted = mountsOf(present).map(pathOf);
+  return mountsOf(saved).filter(
+    (mount) => mount.type !== Mount_Type.TMPFS && mount.source && !mount.readonly && !mounted.includes(pathOf(mount)),
+  );
+}
+
+const networksOf = (spec: ServiceSpec) => spec.task?.networks ?? [];
+const sharedNetwork = (spec: ServiceSpec, other: ServiceSpec) =>
+  networksOf(spec).find(({ target }) => networksOf(other).some((network) => network.target === target));
+
+/** Adds networks, so that a restored service still reaches each neighbour in the release that does not go back with it. */
+export function withStayingNeighbours(
+  restored: ServiceSpec,
+  present: ServiceSpec,
+  staying: readonly { readonly saved: ServiceSpec; readonly present: ServiceSpec }[],
+): ServiceSpec {
+  const spec = clone(ServiceSpecSchema, restored);
+  for (const other of staying) {
+    const former = sharedNetwork(restored, other.saved);
+    if (!former || sharedNetwork(spec, other.present)) continue;
+    const { target } = sharedNetwork(present, other.present) ?? networksOf(other.present)[0] ?? {};
+    if (target) spec.task?.networks.push({ ...former, target });
+  }
+  return spec;
+}
+
 export function restoredSpec(service: Service, present: ServiceSpec, saved: ServiceSpec): ServiceSpec {
   const spec = clone(ServiceSpecSchema, saved);
   const container = containerOf(spec.task);
@@ -65,7 +96,9 @@ export function restoredSpec(service: Service, present: ServiceSpec, saved: Serv
   const password = present.annotations?.labels[PASSWORD_LABEL];
   if (password && domainsOf(spec.annotations.labels).length > 0) spec.annotations.labels[PASSWORD_LABEL] = password;
   if (stays(service)) {
-    container.mounts = presentContainer.mounts;
+    const returning = returningMounts(present, saved);
+    const isMoved = (mount: Mount) => returning.some(({ source }) => source === mount.source);
+    container.mounts = [...presentContainer.mounts.filter((mount) => !isMoved(mount)), ...returning];
     const constraints = present.task?.placement?.constraints ?? [];
     if (spec.task.placement || constraints.length > 0)
       spec.task.placement = { ...(spec.task.placement ?? create(PlacementSchema)), constraints };

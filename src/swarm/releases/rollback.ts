@@ -18,11 +18,24 @@ import { nameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { accessOf } from "../volumes/access.ts";
 import { latestRunNumber, servicesOfStack, withNetworkTargets } from "./history.ts";
-import { type ReleaseRecord, savedSpec } from "./records.ts";
-import { imageIdentity, isSameServiceSpec, restoredSpec, withoutJobWaits } from "./restored-spec.ts";
+import { type ReleaseRecord, type SavedService, savedSpec } from "./records.ts";
+import {
+  imageIdentity,
+  isSameServiceSpec,
+  restoredSpec,
+  returningMounts,
+  withoutJobWaits,
+  withStayingNeighbours,
+} from "./restored-spec.ts";
 
 export interface RollbackSteps extends RollbackEffects {
-  readonly updates: readonly { readonly service: Service; readonly spec: ServiceSpec }[];
+  readonly updates: readonly {
+    readonly service: Service;
+    readonly spec: ServiceSpec;
+    readonly warnings: readonly string[];
+  }[];
+  /** Pinned services that keep other settings than the release's. The rollback has not succeeded unless they work. */
+  readonly unrestored: readonly string[];
   /** Why the rollback cannot be applied. */
   readonly problems: readonly string[];
 }
@@ -92,13 +105,27 @@ function resolveNames(given: readonly string[], stack: string, services: readonl
   });
 }
 
-/** `later` are the releases after `target`. */
+const isHeld = (service: Service): boolean => service.startHold !== "" || isUpdateWaiting(service);
+
+/** What a restored service's user should know about the services that stay. */
+function warningsFor(service: Service, spec: ServiceSpec, staying: readonly Service[], isStarted: boolean): string[] {
+  const replaced = addedReferences(service.spec, spec).filter(({ kind }) => kind === "secret");
+  const split = staying.flatMap((other) =>
+    replaced
+      .filter(({ id }) => stays(other) && referencesIn(other.spec).some((reference) => reference.id === id))
+      .map(({ name }) => `${nameOf(other)} keeps the present secret ${name}, and may refuse the earlier one`),
+  );
+  return [...split, ...(service.stopped && !isStarted ? ["it stays stopped until skein compose start"] : [])];
+}
+
+/** `later` are the releases after `target`, and `failed` the services whose latest deploy has failed. */
 export function rollbackSteps(
   control: ControlApi,
   stack: string,
   target: ReleaseRecord,
   later: readonly ReleaseRecord[],
   choice: RollbackChoice,
+  failed: readonly string[],
 ): RollbackSteps {
   const services = servicesOfStack(control, stack);
   const named = resolveNames(choice.services, stack, services);
@@ -110,7 +137,20 @@ export function rollbackSteps(
   const jobs = jobNames(control, services);
   const pinned = new Set(services.filter(stays).map(nameOf));
 
-  const updates: RollbackSteps["updates"][number][] = [];
+  const releaseSpec = (entry: SavedService) =>
+    withNetworkTargets(savedSpec(entry), (network) => control.named("network", network)?.id);
+  const runs = new Map(listJobs(control).flatMap(({ name, active }) => (active ? [[name, active]] : [])));
+  /** A migration of a later release that has yet to run would change the data as soon as the rollback repairs its database. */
+  const isWithdrawn = (service: Service) => {
+    if (!isJob(service)) return isHeld(service) && !service.stopped;
+    const { state = "", number } = runs.get(nameOf(service)) ?? {};
+    const isPending = ["waiting", "unschedulable", "retrying"].includes(state);
+    return isPending && !scheduleOf(service.spec) && number !== saved.get(nameOf(service))?.run;
+  };
+
+  const restored: { service: Service; present: ServiceSpec; spec: ServiceSpec }[] = [];
+  const cancelled: string[] = [];
+  const unrestored: string[] = [];
   const kept: RollbackSteps["kept"][number][] = [];
   const undecided: RollbackSteps["undecided"][number][] = [];
   const problems: string[] = [];
@@ -122,46 +162,74 @@ export function rollbackSteps(
       if (isRefusal && named.includes(name)) problems.push(`${name} cannot be rolled back: ${reason}`);
       else kept.push({ name, reason });
     };
-    if (jobs.has(name)) keep("a rollback leaves jobs alone");
+    if (jobs.has(name) && !excluded.includes(name) && isWithdrawn(service)) cancelled.push(name);
+    else if (runs.get(name)?.state === "running") keep(`it is running; skein job stop ${name} ends it`);
+    else if (jobs.has(name)) keep("a rollback leaves jobs alone");
     else if (!entry || !present) keep(`it is not part of release ${target.number}`);
     else if (savedSpec(entry).mode.case !== present.mode.case) keep("its mode has changed");
     else {
-      const old = withNetworkTargets(savedSpec(entry), (network) => control.named("network", network)?.id);
+      const old = releaseSpec(entry);
       const spec = withoutJobWaits(restoredSpec(service, present, old), jobs);
-      const isHeld = service.startHold !== "" || isUpdateWaiting(service);
+      const mounts = returningMounts(present, old);
       const isApplication = () =>
         isApplicationImage(old, savedSpecs, pinned) && isApplicationImage(present, presentSpecs, pinned);
-      if (isSameServiceSpec(spec, isHeld ? present : withoutJobWaits(present, jobs))) keep(UNCHANGED, false);
+      if (isSameServiceSpec(spec, isHeld(service) ? present : withoutJobWaits(present, jobs))) keep(UNCHANGED, false);
       else if (!isChosen(name))
         kept.push({ name, reason: excluded.includes(name) ? "it is excluded" : "it is not named", isLeftOut: true });
-      else if (!pinned.has(name) || named.includes(name) || isApplication()) updates.push({ service, spec });
-      else if (riskyChanges(present, spec).length > 0) undecided.push({ name, changes: riskyChanges(present, spec) });
-      else keep("it has data, and its image is not the application's; name it to restore its settings");
+      else if (!pinned.has(name) || named.includes(name) || (isApplication() && mounts.length === 0))
+        restored.push({ service, present, spec });
+      else {
+        const changes = [
+          ...riskyChanges(present, spec),
+          ...mounts.map(({ source, target }) => `${source} at ${target}`),
+        ];
+        if (changes.length > 0) undecided.push({ name, changes });
+        else if (failed.includes(name))
+          undecided.push({ name, changes: ["its earlier settings, as the present ones fail"] });
+        else {
+          const command = `skein rollback ${stack} ${target.number} ${name}`;
+          keep(`it has data, and its image is not the application's; ${command} restores its settings`);
+          unrestored.push(name);
+        }
+      }
     }
   }
 
   const stops = later
     .flatMap(({ result, stopped }) => (result === "ready" ? [] : stopped))
     .filter(({ name }) => control.named("service", name)?.stopped && (named.length === 0 || named.includes(name)));
-  const active = listJobs(control).flatMap((job) => (job.active ? job.name : []));
+  const mayWrite = (job: string) => runs.has(job) && !(cancelled.includes(job) && runs.get(job)?.state === "waiting");
   for (const { name, jobs: writers } of stops) {
-    for (const job of writers.filter((writer) => active.includes(writer)))
+    for (const job of writers.filter(mayWrite))
       problems.push(
         `${job} has not ended, and writes to the data of ${name}; wait for it, or run skein job stop ${job}`,
       );
   }
 
+  const started = [...new Set(stops.map(({ name }) => name))];
+  const staying = services.filter((it) => !jobs.has(nameOf(it)) && !restored.some(({ service }) => service === it));
+  const neighbours = staying.flatMap((service) => {
+    const entry = saved.get(nameOf(service));
+    return entry && service.spec ? { saved: releaseSpec(entry), present: service.spec } : [];
+  });
+  const updates = restored.flatMap(({ service, present, spec: alone }) => {
+    const spec = withStayingNeighbours(alone, present, neighbours);
+    const warnings = warningsFor(service, spec, staying, started.includes(nameOf(service)));
+    return isSameServiceSpec(spec, present) ? [] : { service, spec, warnings };
+  });
   const contents = updates.flatMap(({ service, spec }) => addedReferences(spec, service.spec));
   return {
     updates,
     kept: kept.filter(({ name, reason }) => reason !== UNCHANGED || !stops.some((stop) => stop.name === name)),
     undecided,
     problems: [...new Set(problems)],
-    started: [...new Set(stops.map(({ name }) => name))],
+    started,
+    cancelled,
+    unrestored,
     missing: [...saved.keys()].filter((name) => !services.some((service) => nameOf(service) === name)),
     contents: [...new Map(contents.map(({ id, kind, name }) => [id, { kind, name }])).values()],
     jobsSince: services.flatMap((service) => {
-      const run = latestRunNumber(service);
+      const run = latestRunNumber(service, control.tasks());
       return run !== undefined && run !== saved.get(nameOf(service))?.run ? nameOf(service) : [];
     }),
   };

@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NetworkSpecSchema, SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { listenUnix } from "../../../src/api/http/listen.ts";
 import { Router } from "../../../src/api/http/router.ts";
@@ -31,17 +32,31 @@ interface Definition {
   readonly image: string;
   readonly replicas?: number;
   readonly isJob?: boolean;
+  readonly runsOnce?: boolean;
   readonly volume?: string;
+  readonly path?: string;
   readonly port?: number;
   readonly env?: string;
   readonly usesSecret?: boolean;
   readonly labels?: object;
   readonly networks?: readonly string[];
 }
+const variablesOf = ({ spec }: Task) => (spec?.runtime.case === "container" ? spec.runtime.value.env : []);
 type Definitions = Record<string, Definition>;
 
 function specOf(key: string, definition: Definition, secretId: string) {
-  const { image, replicas = 1, isJob, volume, port, env, usesSecret, labels, networks = [] } = definition;
+  const {
+    image,
+    replicas = 1,
+    isJob,
+    volume,
+    path = "/data",
+    port,
+    env,
+    usesSecret,
+    labels,
+    networks = [],
+  } = definition;
   return {
     Name: `shop_${key}`,
     Labels: { ...stackLabel, ...labels },
@@ -49,11 +64,11 @@ function specOf(key: string, definition: Definition, secretId: string) {
     EndpointSpec: { Ports: port ? [{ TargetPort: 80, PublishedPort: port, PublishMode: "ingress" }] : [] },
     TaskTemplate: {
       Networks: networks.map((Target) => ({ Target })),
-      ...(isJob && { RestartPolicy: { Condition: "none" } }),
+      ...((isJob || definition.runsOnce) && { RestartPolicy: { Condition: "none" } }),
       ContainerSpec: {
         Image: image,
         Env: env ? [env] : [],
-        Mounts: volume ? [{ Type: "volume", Source: volume, Target: "/data" }] : [],
+        Mounts: volume ? [{ Type: "volume", Source: volume, Target: path }] : [],
         Secrets: usesSecret ? [{ SecretID: secretId, SecretName: "shop_key", File: { Name: "key" } }] : [],
       },
     },
@@ -65,6 +80,8 @@ async function swarm(t: TestContext) {
   const { control, clock } = world;
   const fates = { "app:broken": "fail", "migrate:broken": "fail", "migrate:1": "complete" } as const;
   world.fate = (task) => Object.entries(fates).find(([image]) => image === taskImage(task))?.[1] ?? "run";
+  const { fate } = world;
+  world.fate = (task) => (variablesOf(task).includes("TYPO=1") ? "fail" : fate(task));
   const goneImages = new Set<string>();
   const node = {
     local: () => ({ state: "active", isManager: true }),
@@ -117,11 +134,11 @@ async function swarm(t: TestContext) {
     named,
     images: (key: string) => world.running(named(key).id).map(taskImage),
     /** Leaves the result to the managers, as the console does. */
-    async release(services: Definitions, secret = "", stopped: NewRelease["stopped"] = []) {
+    async release(services: Definitions, secret = "", stopped: NewRelease["stopped"] = [], removed: string[] = []) {
       {
         await using lock = new DeployLock(target, "shop", "ann", "deploy");
         assert.equal(await lock.tryLock(), undefined);
-        const planned = await plan(services, secret);
+        const planned = await plan(services, secret, removed);
         await lock.release({ commit: "abc", changed: planned.order, awaited: planned.order, stopped }, async () => {
           for (const { name } of stopped) await control.stopService(control.named("service", name)?.id ?? "");
           await replayPlan(target, planned, {});
@@ -132,13 +149,14 @@ async function swarm(t: TestContext) {
     preview: (choice: Partial<RollbackChoice> = {}) => previewRollback(target, "shop", choose(choice)),
     async rollBack(choice: Partial<RollbackChoice> = {}) {
       const preview = await previewRollback(target, "shop", choose(choice));
+      let awaited: readonly string[];
       {
         await using lock = new DeployLock(target, "shop", "bob", "rollback");
         assert.equal(await lock.tryLock(), undefined);
-        assert.ok(await lock.rollBack(choose(choice), preview.fingerprint));
+        awaited = (await lock.rollBack(choose(choice), preview.fingerprint))?.awaited ?? assert.fail();
       }
       await world.run(60_000);
-      return preview;
+      return { ...preview, awaited };
     },
     history: async () =>
       (await listReleases(target, "shop")).releases.map((it) => `${it.number} ${releaseResultText(it)}`).reverse(),
@@ -276,6 +294,100 @@ test("after a failed migration, a rollback starts what the deploy has stopped, a
   assert.deepEqual([world.images("web"), world.images("idle")], [["app:1"], []]);
   assert.deepEqual(world.named("migrate").jobStatus, jobStatus);
   assert.equal((await world.history()).at(-1), "5 ready, rollback to 1");
+});
+
+for (const isJob of [true, false]) {
+  test(`a later release's migration does not run once its database is repaired, as a ${isJob ? "job" : "service"}`, async (t) => {
+    const world = await swarm(t);
+    const stack = (version: number, env: string): Definitions => ({
+      db: { image: "postgres:1", volume: "db", env },
+      migrate: { image: "migrate:1", env: `V=${version}`, isJob, runsOnce: true, labels: { "skein.after": "db" } },
+      web: { image: `app:${version}`, labels: { "skein.after": "migrate" } },
+    });
+    const migrations = () =>
+      new Set(
+        world.control
+          .tasks()
+          .filter(({ serviceId, nodeId }) => serviceId === world.named("migrate").id && nodeId !== "")
+          .flatMap(variablesOf),
+      );
+    await world.release(stack(1, "GOOD=1"));
+    await world.release(stack(2, "TYPO=1"));
+    const { undecided, cancelled, jobsSince } = await world.preview();
+    assert.deepEqual([undecided.map(({ name }) => name), cancelled, jobsSince], [["shop_db"], ["shop_migrate"], []]);
+    assert.deepEqual((await world.preview({ excluded: ["migrate"] })).cancelled, []);
+    await world.rollBack({ services: ["web", "db"] });
+    await world.run(120_000);
+    assert.deepEqual(
+      [world.images("db"), world.images("web"), migrations()],
+      [["postgres:1"], ["app:1"], new Set(["V=1"])],
+    );
+    assert.deepEqual((await world.preview({ release: 1 })).jobsSince, []);
+
+    if (!isJob) await world.control.startService(world.named("migrate").id);
+    await world.release(stack(2, "GOOD=1"));
+    assert.deepEqual([world.images("web"), migrations().has("V=2")], [["app:2"], true]);
+  });
+}
+
+test("a rollback waits for a database that keeps later settings, and says which secret it keeps", async (t) => {
+  const world = await swarm(t);
+  const stack = (version: number): Definitions => ({
+    db: { image: "postgres:1", volume: "db", usesSecret: true },
+    queue: { image: "redis:7", volume: "queue", env: `LIMIT=${version}` },
+    web: { image: `app:${version}`, usesSecret: true },
+  });
+  for (const version of [1, 2]) await world.release(stack(version), `key ${version}`);
+  const { awaited, services } = await world.rollBack({ excluded: ["db"] });
+  assert.deepEqual(awaited, ["shop_web", "shop_queue"]);
+  assert.match(String(services[0]?.warnings), /shop_db keeps the present secret shop_key/);
+});
+
+test("an application whose data had another path must be named, and then finds its data there", async (t) => {
+  const world = await swarm(t);
+  const stack = (version: number, volume: string, path: string): Definitions => ({
+    app: { image: `app:${version}`, volume, path },
+    worker: { image: `app:${version}` },
+  });
+  const mounts = () =>
+    containerOf(world.named("app").spec as never).mounts.map(({ source, target }) => `${source}:${target}`);
+  await world.release(stack(1, "uploads", "/app/uploads"));
+  await world.release(stack(2, "uploads", "/app/uploads/"));
+  assert.deepEqual((await world.preview()).undecided, []);
+  await world.release(stack(3, "uploads", "/data"));
+  assert.deepEqual((await world.preview({ release: 1 })).undecided, [
+    { name: "shop_app", changes: ["the image app:1", "uploads at /app/uploads"] },
+  ]);
+  await world.rollBack({ release: 1, services: ["app"] });
+  assert.deepEqual(mounts(), ["uploads:/app/uploads"]);
+
+  await world.release(stack(4, "all", "/app"));
+  await assert.rejects(world.rollBack({ release: 1 }), /name or exclude shop_app/);
+  await world.rollBack({ release: 1, services: ["app"] });
+  assert.deepEqual([mounts(), world.images("app")], [["all:/app", "uploads:/app/uploads"], ["app:1"]]);
+});
+
+test("a restored service still reaches the database that has moved to another network", async (t) => {
+  const world = await swarm(t);
+  for (const name of ["default", "front", "back"])
+    await world.control.createNetwork(create(NetworkSpecSchema, { annotations: { name } }));
+  const networks = (key: string) =>
+    world.named(key).spec?.task?.networks.map(({ target }) => world.control.network(target)?.spec?.annotations?.name);
+  const db = { image: "postgres:1", volume: "db" };
+  await world.release({ db: { ...db, networks: ["default"] }, web: { image: "app:1", networks: ["default"] } });
+  await world.release({ db: { ...db, networks: ["back"] }, web: { image: "app:2", networks: ["front", "back"] } });
+  await world.rollBack();
+  assert.deepEqual([networks("web"), networks("db")], [["default", "back"], ["back"]]);
+  assert.deepEqual((await world.preview({ release: 1 })).services, []);
+  await world.rollBack({ release: 1, services: ["web", "db"] });
+  assert.deepEqual([networks("web"), networks("db")], [["default"], ["default"]]);
+});
+
+test("a deploy that replaces the only service keeps the history", async (t) => {
+  const world = await swarm(t);
+  await world.release({ web: { image: "app:1" } });
+  await world.release({ site: { image: "app:1" } }, "", [], ["shop_web"]);
+  assert.deepEqual(await world.history(), ["1 ready", "2 ready"]);
 });
 
 test("a missing image or a changed stack refuses the rollback before any change", async (t) => {

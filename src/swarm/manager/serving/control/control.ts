@@ -34,7 +34,7 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import { validityOf } from "../../../ca/certificates.ts";
 import { formatUnlockKey } from "../../../ca/encryption-at-rest.ts";
 import { lastRebalanceAt } from "../../../status/move-status.ts";
-import { removeReleasesOfEmptyStack } from "../../../releases/records.ts";
+import { removeReleasesOfEmptyStack } from "../../../releases/removal.ts";
 import { initialHold, stackOf } from "../../../specs/start-order.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { type ObjectKind, type ObjectOf, versionOf } from "../../../store/objects.ts";
@@ -225,7 +225,7 @@ export function createControl(options: ControlOptions): ControlApi {
         if (!service) throw rpcError("NotFound", `service ${id} not found`);
         removeServiceWithData(tx, service, options.clock.now());
         removeOneOffsOf(tx, service);
-        removeReleasesOfEmptyStack(tx, stackOf(service.spec));
+        removeReleasesOfEmptyStack(tx, stackOf(service.spec), options.clock.now());
       }),
     ...serviceStopApi(store, options.clock),
     runJob: async (id) => {
