@@ -21,6 +21,7 @@ import { ONE_OFF_LABEL, ONE_OFF_STACK_LABEL, STACK_LABEL } from "../../base/poli
 import { attachmentConfigs } from "../../swarm/manager/deciding/allocator/plan.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
 import { nameOf } from "../../swarm/status/names.ts";
+import { accessOf } from "../../swarm/volumes/access.ts";
 import { mountShape, mountToProto } from "./convert/mount.ts";
 
 export const oneOffRequest = struct({
@@ -59,6 +60,23 @@ export function oneOffSpec(service: Service, request: OneOffRequest, name: strin
   if (!container) throw invalid("service does not use container tasks");
   const labels = service.spec?.annotations?.labels ?? {};
 
+  if (accessOf(service.spec?.annotations) !== "none" && !request.Entrypoint && request.Cmd.length === 0) {
+    const job = nameOf(service);
+    throw invalid(
+      `${job} is a backup or restore job, and a one-off would not protect the volumes; use skein job run ${job}`,
+    );
+  }
+  // A proxy would route to a service with all of the labels, so only those that templates name are inherited.
+  const templates =
+    JSON.stringify([
+      container.env,
+      container.hostname,
+      container.mounts.map(({ source, target }) => [source, target]),
+    ]).match(/\{\{.*?\}\}/g) ?? [];
+  const isInherited = (label: string) =>
+    inheritedLabels.includes(label) ||
+    (label !== STACK_LABEL && !label.startsWith("skein.") && templates.some((text) => text.includes(label)));
+
   // As in Compose, a new entrypoint drops the service's command. An entrypoint of one empty word clears the image's.
   if (request.Entrypoint) container.command = request.Entrypoint.length > 0 ? request.Entrypoint : [""];
   if (request.Entrypoint || request.Cmd.length > 0) container.args = request.Cmd;
@@ -95,7 +113,7 @@ export function oneOffSpec(service: Service, request: OneOffRequest, name: strin
         ...Object.fromEntries(
           Object.entries(liveLabels(labels)).filter(([label]) => !label.startsWith("skein.https.")),
         ),
-        ...Object.fromEntries(Object.entries(labels).filter(([label]) => inheritedLabels.includes(label))),
+        ...Object.fromEntries(Object.entries(labels).filter(([label]) => isInherited(label))),
         [ONE_OFF_LABEL]: nameOf(service),
         ...(labels[STACK_LABEL] && { [ONE_OFF_STACK_LABEL]: labels[STACK_LABEL] }),
         ...(request.Attach && { "skein.run.attach": "true" }),

@@ -7,6 +7,7 @@ import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { type Annotations, type NodeDescription, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf, SkeinError } from "../../base/errors.ts";
+import { ONE_OFF_STACK_LABEL, STACK_LABEL } from "../../base/policy/identity.ts";
 import { expand, GoMap, GoStruct, type TemplateFunctions, type TemplateValue } from "../../base/template.ts";
 import { oneOffOrigin } from "./one-off.ts";
 
@@ -19,12 +20,14 @@ export function taskContainerName(task: Task): string {
 /** The data available to a task's templates. The type names are those in Go's error messages. */
 export function templateContext(task: Task, node: NodeDescription): TemplateValue {
   const { architecture = "", os = "" } = node.platform ?? {};
+  const labels = task.serviceAnnotations?.labels ?? {};
+  const stack = labels[ONE_OFF_STACK_LABEL];
   return new GoStruct("*template.Context", {
     Service: new GoStruct("struct { ID string; Name string; Labels map[string]string }", {
       ID: task.serviceId,
       // A one-off must get the volumes and variables of its service.
       Name: oneOffOrigin(task.serviceAnnotations) || (task.serviceAnnotations?.name ?? ""),
-      Labels: new GoMap(task.serviceAnnotations?.labels ?? {}),
+      Labels: new GoMap({ ...labels, ...(stack && { [STACK_LABEL]: stack }) }),
     }),
     Node: new GoStruct("struct { ID string; Hostname string; Platform template.Platform }", {
       ID: task.nodeId,

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Service, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   EngineDescriptionSchema,
   Mount_Type,
@@ -210,6 +210,13 @@ test("a one-off's request replaces the command as Compose does, and its values a
   assert.deepEqual(words({ Entrypoint: ["sh"] }), [["sh"], []]);
   assert.deepEqual(words({ Entrypoint: [], Cmd: ["ls"] }), [[""], ["ls"]]);
   assert.deepEqual(derived({ Env: ["A={{x}}"] })?.env, ['A={{"{{"}}x}}', "B=2"]);
+});
+
+test("a restore job's own command does not run as a one-off, which would write to the live volume", () => {
+  const annotations = { name: "shop_restore", labels: { "skein.volume.access": "replace" } };
+  const job = create(ServiceSchema, { spec: { annotations, ...container({ args: ["restore"] }) } });
+  assert.throws(() => oneOffSpec(job, oneOffRequest({}, ""), "x"), /use skein job run shop_restore$/);
+  assert.deepEqual(containerOf(oneOffSpec(job, oneOffRequest({ Cmd: ["ls"] }, ""), "x").task)?.args, ["ls"]);
 });
 
 for (const [AutoRemove, keptMs] of [
