@@ -25,7 +25,7 @@ export function logsCommand(): Command {
     )
     .argument("<name>", "a stack or a service")
     .option("-f, --follow", "keep printing new lines")
-    .option("--since <time>", "only lines since a timestamp, or within a duration such as 10m")
+    .option("--since <time>", "only lines since a timestamp, or within a duration such as 10m or 7d")
     .option("-n, --tail <lines>", "only the last lines of each task; a node's removed tasks count as one")
     .option("-t, --timestamps", "print each line's time")
     .option(...hostOption)
@@ -36,7 +36,9 @@ export function logsCommand(): Command {
 
 async function printLogs(name: string, flags: LogsFlags): Promise<void> {
   const target = engineOf(flags);
-  const { follow = false, since = "", tail = "all" } = flags;
+  const { follow = false, tail = "all" } = flags;
+  // Docker's durations end at hours.
+  const since = (flags.since ?? "").replace(/^(\d+)d/, (_, days) => `${days * 24}h`);
   // The name selects the same services as for `skein wait`.
   const { services } = (await engineRequest(target, `/skein/v1/verdicts/${encodeURIComponent(name)}`)) as VerdictList;
   const query = new URLSearchParams({ stdout: "1", stderr: "1", follow: String(follow), since, tail, removed: "1" });
