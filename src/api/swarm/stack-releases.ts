@@ -14,6 +14,7 @@ import {
 } from "../../swarm/releases/history.ts";
 import { dropLock, liveLock, requireLock, takeLock } from "../../swarm/releases/lock.ts";
 import { type LockRecord, type ReleaseRecord, restorableSpecs, storedReleases } from "../../swarm/releases/records.ts";
+import { withdrawnJobs } from "../../swarm/releases/rollback.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
@@ -140,6 +141,7 @@ export function stackReleaseRoutes(api: SwarmApi): ApiRoute[] {
       return json({
         releases: releases.map((release) => releaseSummary(release, releases)).reverse(),
         ...(rollbackTarget !== undefined && { rollbackTarget }),
+        withdrawnJobs: withdrawnJobs(control, name, releases),
         ...(lock && { holder: holderOf(lock) }),
       } satisfies ReleaseList);
     }),

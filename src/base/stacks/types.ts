@@ -91,6 +91,8 @@ export interface ReleaseList extends LockState {
   readonly releases: readonly ReleaseSummary[];
   /** The release that a rollback without a number restores. */
   readonly rollbackTarget?: number;
+  /** The jobs of a deploy that was rolled back. `skein compose` runs them only if they are named. */
+  readonly withdrawnJobs: readonly string[];
 }
 
 export interface RollbackChoice {

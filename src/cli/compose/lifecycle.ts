@@ -6,7 +6,7 @@ import type { ComposeFlags } from "../deploy/compose.ts";
 import { editedCopies } from "./edited-copies.ts";
 import { editedFiles } from "./edited-files.ts";
 import { namedMembers, withDependencies, withRestartedDependents } from "./members.ts";
-import { findProject, isStoppable, requireDeployed } from "./project.ts";
+import { findProject, isStoppable, requireDeployed, withoutWithdrawnJobs } from "./project.ts";
 import { type ControlFlags, serviceControl } from "./service-control.ts";
 import { startAndWait, stopInOrder } from "./transitions.ts";
 
@@ -47,5 +47,5 @@ export async function changeProject(
         `warning: ${path} differs from the copy that ${name} has; to apply it, run skein deploy --overwrite ${shellWord(path)}`,
       );
   }
-  await startAndWait(control, members, action);
+  await startAndWait(control, await withoutWithdrawnJobs(project, members, keys, control.say), action);
 }

@@ -2,7 +2,7 @@
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import { valueAt } from "../../console-server/edit.ts";
-import { loadStack, type RunningStack } from "../../base/stacks/running.ts";
+import { listReleases, loadStack, type RunningStack } from "../../base/stacks/running.ts";
 import type { DockerClients } from "../deploy/clients.ts";
 import { type ComposeFlags, type LoadedProject, loadProject } from "../deploy/compose.ts";
 import { DeployFindings } from "../deploy/translate/findings.ts";
@@ -93,4 +93,21 @@ export function requireDeployed(project: DeployedProject, member: ProjectMember)
 export function isStoppable(project: DeployedProject, member: ProjectMember): boolean {
   const spec = deployedSpecOf(project, member);
   return spec !== undefined && (valueAt(spec, ["Labels", "skein.volume.access"]) ?? "none") === "none";
+}
+
+/** Leaves out the jobs of a deploy that was rolled back, unless `keys` names them. Its migration would run again. */
+export async function withoutWithdrawnJobs(
+  { target, stack }: DeployedProject,
+  members: readonly ProjectMember[],
+  keys: readonly string[],
+  say: (line: string) => void,
+): Promise<ProjectMember[]> {
+  const { withdrawnJobs } = await listReleases(target, stack.name).catch((error) => {
+    if (error instanceof SkeinError && error.code === "notImplemented") return { withdrawnJobs: [] as string[] };
+    throw error;
+  });
+  const withdrawn = members.filter(({ key, name }) => withdrawnJobs.includes(name) && !keys.includes(key));
+  for (const { name } of withdrawn)
+    say(`${name} is skipped, because its release was rolled back; it runs only if you name it`);
+  return members.filter((member) => !withdrawn.includes(member));
 }

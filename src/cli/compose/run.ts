@@ -12,7 +12,7 @@ import type { ComposeFlags } from "../deploy/compose.ts";
 import { filterQuery, readDecoded } from "../deploy/survey.ts";
 import { closedStdout, writeStderr, writeStdout } from "../output.ts";
 import { namedMembers, withDependencies } from "./members.ts";
-import { findProject, isStoppable, requireDeployed } from "./project.ts";
+import { findProject, isStoppable, requireDeployed, withoutWithdrawnJobs } from "./project.ts";
 import { type RunFlags, runRequest } from "./run-request.ts";
 import { callService, serviceControl } from "./service-control.ts";
 import { OneOffTerminal } from "./terminal.ts";
@@ -132,7 +132,8 @@ export async function runOneOff(
   if (flags.deps !== false) {
     const dependencies = withDependencies(project.members, [member]).slice(1);
     const deployed = dependencies.filter((dependency) => isStoppable(project, dependency));
-    await startDependencies(serviceControl(target, flags), member, deployed);
+    const control = serviceControl(target, flags);
+    await startDependencies(control, member, await withoutWithdrawnJobs(project, deployed, [], control.say));
   }
 
   const interrupted = new AbortController();

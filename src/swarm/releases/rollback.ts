@@ -46,14 +46,24 @@ const imageOf = (spec: ServiceSpec | undefined): string => containerOf(spec?.tas
 const repositoryIn = (spec: ServiceSpec): string => repositoryOf(parseReference(imageOf(spec)));
 
 /** A migration that could not become a job is a service that others wait for, and that runs once. */
-function jobNames(control: ControlApi, services: readonly Service[]): Set<string> {
-  const awaited = new Set(services.flatMap(({ spec }) => prerequisitesOf(spec)));
+function jobNames(control: ControlApi, services: readonly Service[], releases: readonly ReleaseRecord[]): Set<string> {
+  // A rollback removes the waits from the present specs.
+  const saved = releases.flatMap((release) => release.services ?? []).map(savedSpec);
+  const awaited = new Set([...services.map(({ spec }) => spec), ...saved].flatMap(prerequisitesOf));
   const runsOnce = ({ id, spec }: Service) =>
     (spec?.task?.restart?.condition === RestartPolicy_RestartCondition.NONE &&
       !containerOf(spec.task)?.healthcheck &&
       !spec.endpoint?.ports.length) ||
     control.tasks().some((task) => task.serviceId === id && (task.oneShot || isFinishedScript(task)));
   return new Set(services.filter((it) => isJob(it) || (awaited.has(nameOf(it)) && runsOnce(it))).map(nameOf));
+}
+
+/** After a rollback, the jobs still have the specs of the deploy that it has undone. Only scheduled ones may run unasked. */
+export function withdrawnJobs(control: ControlApi, stack: string, releases: readonly ReleaseRecord[]): string[] {
+  if (!releases.at(-1)?.restores) return [];
+  const services = servicesOfStack(control, stack);
+  const jobs = jobNames(control, services, releases);
+  return services.flatMap((service) => (jobs.has(nameOf(service)) && !scheduleOf(service.spec) ? nameOf(service) : []));
 }
 
 /**
@@ -134,7 +144,7 @@ export function rollbackSteps(
   const saved = new Map((target.services ?? []).map((entry) => [nameOf({ spec: savedSpec(entry) }), entry]));
   const savedSpecs = [...saved.values()].map(savedSpec);
   const presentSpecs = services.flatMap(({ spec }) => spec ?? []);
-  const jobs = jobNames(control, services);
+  const jobs = jobNames(control, services, [target, ...later]);
   const pinned = new Set(services.filter(stays).map(nameOf));
 
   const releaseSpec = (entry: SavedService) =>

@@ -56,3 +56,33 @@ test("a laptop without the project takes a site back two releases under load, an
     /\n4 .*@.* web +ready, rollback to 1\n3 .*ready, rolled back\n2 .*ready, rolled back\n1 .* ready\n$/,
   );
 });
+
+test("after a rollback, only a request by name runs the withdrawn migration", async () => {
+  const lab = await useLab();
+  await lab.swarm();
+  const common = { image: "busybox", init: true, volumes: ["data:/data"], environment: ["VERSION"] };
+  const stackName = '{{index .Service.Labels "com.docker.stack.namespace"}}';
+  const services = {
+    migrate: { ...common, command: ["sh", "-c", "echo $$VERSION >>/data/runs"] },
+    app: {
+      ...common,
+      command: "sleep 9999",
+      depends_on: { migrate: { condition: "service_completed_successfully" } },
+      environment: ["VERSION", `SERIES=${stackName}-{{.Service.Labels.tier}}`],
+      deploy: { labels: { tier: "web" }, update_config: { monitor: "1s" } },
+    },
+  };
+  await using project = await LabProject.create(lab, "undone", { "compose.yaml": { services, volumes: { data: {} } } });
+  for (const version of [1, 2]) {
+    project.write({ ".env": `VERSION=${version}` });
+    await project.deploy("--yes");
+  }
+  await project.shell("skein rollback undone --yes");
+  const state = () => project.shell(`skein compose run --rm app sh -c 'echo $SERIES $VERSION $(cat /data/runs)'`);
+  await project.shell("skein compose restart");
+  assert.equal(await state(), "undone-web 1 1 2\n");
+  await project.shell("skein compose start migrate");
+  assert.equal(await state(), "undone-web 1 1 2 2\n");
+  await project.shell("skein logs --since 7d undone");
+  await project.shell("skein compose down --volumes --yes");
+});

@@ -324,9 +324,13 @@ for (const isJob of [true, false]) {
     );
     assert.deepEqual((await world.preview({ release: 1 })).jobsSince, []);
 
+    const withdrawn = async () => (await listReleases(world.target, "shop")).withdrawnJobs;
+    assert.deepEqual(await withdrawn(), ["shop_migrate"]);
+
     if (!isJob) await world.control.startService(world.named("migrate").id);
     await world.release(stack(2, "GOOD=1"));
     assert.deepEqual([world.images("web"), migrations().has("V=2")], [["app:2"], true]);
+    assert.deepEqual(await withdrawn(), []);
   });
 }
 
