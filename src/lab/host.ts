@@ -193,7 +193,8 @@ export async function startDaemon(
   let outer = startDetached(args, host.logFile);
   // skeind starts in about a second; the timeout allows for a stalled machine. In a swarm, dockerd responds only after
   // it has found a manager, or after 20 s without one.
-  const deadline = clock.now() + (engine === "dockerd" ? 60_000 : 30_000) * TIMEOUT_SCALE;
+  const timeoutMs = (engine === "dockerd" ? 60_000 : 30_000) * TIMEOUT_SCALE;
+  const deadline = clock.now() + timeoutMs;
   for (;;) {
     const [intermediate] = childrenOf(outer.pid).map(processRef);
     const [daemon] = intermediate ? childrenOf(intermediate.pid).map(processRef) : [];
@@ -209,7 +210,8 @@ export async function startDaemon(
       before = logged().length;
       outer = startDetached(args, host.logFile);
     } else if (timedOut || exited) {
-      const why = logged().trim().split("\n").slice(-3).join("\n");
+      const lastLines = logged().trim().split("\n").slice(-3).filter(Boolean);
+      const why = [exited ? "it exited" : `it did not respond within ${timeoutMs / 1000} s`, ...lastLines].join("\n");
       throw new SkeinError("internal", `failed to start ${engine} on ${host.name}: ${why}`, {
         hint: `see ${host.logFile}`,
       });
