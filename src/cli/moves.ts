@@ -4,6 +4,7 @@ import { call, type EngineAddress, engineRequest } from "../base/engine-client.t
 import { conflict, invalid } from "../base/errors.ts";
 import { count } from "../base/text.ts";
 import { parseDuration } from "../base/time/duration.ts";
+import { retryOnVersionConflict } from "../base/version-conflict.ts";
 import type { PlanView } from "../diagnostics/inspect/types.ts";
 import {
   type DrainView,
@@ -57,17 +58,12 @@ async function postDrained(
   deadline: string | undefined,
 ): Promise<unknown> {
   type NodeJson = { Version: { Index: number }; Spec: { Labels?: Record<string, string> } };
-  for (let attempt = 1; ; attempt++) {
+  return await retryOnVersionConflict(async () => {
     const { Version, Spec } = (await call(target, { path })) as NodeJson;
     const Labels = { ...Spec.Labels, ...(deadline !== undefined && { "skein.drain.deadline": deadline }) };
-    try {
-      const body = { ...Spec, Labels, Availability: "drain" };
-      return await call(target, { method: "POST", path: `${route}?version=${Version.Index}`, body });
-    } catch (error) {
-      // Retry after a version conflict. The managers write to a node too, for example when its tasks change.
-      if (attempt === 5 || !String(error).includes("out of sequence")) throw error;
-    }
-  }
+    const body = { ...Spec, Labels, Availability: "drain" };
+    return await call(target, { method: "POST", path: `${route}?version=${Version.Index}`, body });
+  });
 }
 
 export async function previewDrain(

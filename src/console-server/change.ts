@@ -1,6 +1,7 @@
 /** Routes that change services and nodes. The same request is sent twice: to `plan` for a dry run, then to `apply`. */
-import { invalid, SkeinError } from "../base/errors.ts";
+import { invalid } from "../base/errors.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
+import { retryOnVersionConflict } from "../base/version-conflict.ts";
 import { refuseNamelessVariables, withEdits, parseEdits, valueAt } from "./edit.ts";
 import { recordAudit } from "./audit.ts";
 import { type Kind, roleForEdits, describeChange } from "./permissions.ts";
@@ -8,8 +9,6 @@ import { type PageRequest, type ConsoleRoute, pageJson, consoleRoute } from "./r
 import { isAdminJob, jobRunRoutes } from "./jobs.ts";
 
 const forceUpdatePath = ["TaskTemplate", "ForceUpdate"];
-/** Attempts per change. The managers also write to a service during an update, which causes version conflicts. */
-const MAX_ATTEMPTS = 4;
 
 interface SwarmObject {
   readonly ID: string;
@@ -55,7 +54,7 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
     const change = parseChange(request);
     request.require(roleForEdits(kind, change.edits));
     const { signal } = request;
-    for (let attempt = 1; ; attempt++) {
+    return await retryOnVersionConflict(async () => {
       const found = (await call(target, { path: at(kind, request.params.id), signal })) as SwarmObject;
       if (isAdminJob(found.Spec)) request.require("admin");
       const spec = specOf(found, change);
@@ -66,17 +65,12 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
         refuseNamelessVariables(spec, found.Spec);
       }
       const where = plan ? `/skein/v1${at(kind, found.ID)}/plan` : `${at(kind, found.ID)}/update`;
-      try {
-        // Do not cancel with the page's request: an update that was sent to the managers takes effect anyway.
-        const result = await call(target, { method: "POST", path: `${where}?${query}`, body: spec });
-        const entry = { type: typeOf[kind], action: actions[change.act], id: found.ID, name: nameOf(found) };
-        if (!plan) await recordAudit(target, request.user, { ...entry, change: describeChange(change.edits) });
-        return result;
-      } catch (error) {
-        const isConflict = error instanceof SkeinError && error.message.includes("out of sequence");
-        if (!isConflict || attempt === MAX_ATTEMPTS) throw error;
-      }
-    }
+      // Do not cancel with the page's request: an update that was sent to the managers takes effect anyway.
+      const result = await call(target, { method: "POST", path: `${where}?${query}`, body: spec });
+      const entry = { type: typeOf[kind], action: actions[change.act], id: found.ID, name: nameOf(found) };
+      if (!plan) await recordAudit(target, request.user, { ...entry, change: describeChange(change.edits) });
+      return result;
+    });
   }
 
   const both = (kind: Kind) => [
