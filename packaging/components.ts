@@ -1,5 +1,6 @@
 /** The programs that the release bundles, and the rules by which `renew-lock.ts` chooses their Debian packages. */
 import { compareVersions } from "../src/base/process/programs.ts";
+import { MIN_DEFAULT_CRUN } from "../src/runtime/oci.ts";
 
 export interface Component {
   /** The first suite whose version is in range is used. */
@@ -11,6 +12,13 @@ export interface Component {
   readonly into?: string;
   /** Packages and sonames of the libraries that a minimal host lacks. */
   readonly libraries?: Readonly<Record<string, string>>;
+  /** The suites of those libraries that do not come from the program's own. */
+  readonly librarySuites?: Readonly<Record<string, string>>;
+  /**
+   * By package of a host's library: functions that its oldest version lacks, and that the program imports but never calls. They
+   * become weak symbols, and the version that Debian derived from them is ignored. `test/host/glibc.ts` resolves all others.
+   */
+  readonly unusedImports?: Readonly<Record<string, readonly string[]>>;
   /** Source packages of statically linked code that the package does not declare. */
   readonly linked?: readonly string[];
   /** The package that has the files in older Debian releases. */
@@ -23,15 +31,36 @@ export interface Component {
 
 export type Components = Readonly<Record<string, Component>>;
 
-/** Go programs of any suite run on glibc 2.34. Those in C do only if Debian 12 built them. */
+/** Go programs of any suite run on glibc 2.34. Most of those in C do only if Debian 12 built them. */
 const newest = ["sid", "testing", "stable"];
 const debian12 = ["bookworm"];
 
 /** By package. */
 export const components: Components = {
   containerd: { suites: newest, range: ["2.1", "3"], files: ["containerd", "containerd-shim-runc-v2", "ctr"] },
-  runc: { suites: newest, range: ["1.3.3", "2"], files: ["runc"] },
-  crun: { suites: debian12, range: ["1.8", "2"], files: ["crun"], libraries: { libyajl2: "libyajl.so.2" } },
+  runc: {
+    suites: [...newest, "experimental"],
+    range: ["1.4.3", "1.5"],
+    files: ["runc"],
+    // A bundled libseccomp would not help: `runc init`, which loads the filter, does not inherit LD_LIBRARY_PATH.
+    unusedImports: {
+      libseccomp2: [
+        "seccomp_export_bpf_mem",
+        "seccomp_precompute",
+        "seccomp_transaction_commit",
+        "seccomp_transaction_reject",
+        "seccomp_transaction_start",
+      ],
+    },
+  },
+  crun: {
+    suites: newest,
+    range: [MIN_DEFAULT_CRUN, "2"],
+    files: ["crun"],
+    libraries: { "libblake3-0": "libblake3.so.0", "libjson-c5": "libjson-c.so.5" },
+    // Later builds need glibc 2.36.
+    librarySuites: { "libjson-c5": "bookworm" },
+  },
   // Data of 3.4 exists, and etcd cannot skip a minor version: a release with 3.6 must carry 3.5 too.
   "etcd-server": { suites: newest, range: ["3.5.30", "3.6"], files: ["etcd"], upgradesData: true },
   tini: { suites: debian12, range: ["0.19"], files: ["tini-static"], linked: ["glibc"] },

@@ -78,7 +78,9 @@ export class DebianSuite implements Disposable {
     const dir = this.#dir;
     for (const part of ["lists/partial", "cache/archives/partial"]) mkdirSync(join(dir, part), { recursive: true });
     const places = [`${mirrorOf("debian")} ${suite}`];
-    if (suite !== "sid") places.push(`${mirrorOf("debian-security")} ${suite}-security`);
+    // Experimental has only the packages that differ from unstable's.
+    if (suite === "experimental") places.push(`${mirrorOf("debian")} sid`);
+    else if (suite !== "sid") places.push(`${mirrorOf("debian-security")} ${suite}-security`);
     const sources = places.map((place) => `${type} [signed-by=${KEYRING}] ${place} main\n`);
     writeFileSync(join(dir, "sources.list"), sources.join(""));
     writeFileSync(join(dir, "status"), "");
@@ -117,10 +119,10 @@ export class DebianSuite implements Disposable {
 
   /** When the archive published the suite's index, in milliseconds. */
   publishedAt(archive: Archive): number {
-    const [file = ""] = globSync(join(this.#dir, "lists/*Release")).filter(
+    const files = globSync(join(this.#dir, "lists/*Release")).filter(
       (path) => /-security_(?:In)?Release$/.test(path) === (archive === "debian-security"),
     );
-    return Date.parse(/^Date: (.*)/m.exec(readText(file))?.[1] ?? "");
+    return Math.max(...files.map((file) => Date.parse(/^Date: (.*)/m.exec(readText(file))?.[1] ?? "")));
   }
 
   /** The packages, and all that they depend on. */

@@ -8,6 +8,7 @@ const [SHT_DYNAMIC, SHT_DYNSYM, SHT_GNU_VERNEED, SHT_GNU_VERSYM] = [6, 11, 0x6ff
 const SYMBOL_BYTES = 24;
 const DYNAMIC_ENTRY_BYTES = 16;
 const DT_NEEDED = 1n;
+const STB_WEAK = 2;
 /** The version index that accepts any definition. */
 const VER_NDX_GLOBAL = 1;
 /**
@@ -109,6 +110,21 @@ export function withoutC23Symbols(original: Buffer): Buffer {
     // The entry now repeats an older one's hash and name.
     elf.copy(elf, need.at, older.at, older.at + 4);
     elf.copy(elf, need.at + 8, older.at + 8, older.at + 12);
+  }
+  return elf;
+}
+
+/** Returns a copy that starts even if no library defines these symbols. */
+export function withWeakImports(original: Buffer, names: readonly string[]): Buffer {
+  const elf = Buffer.from(original);
+  const sections = sectionsOf(elf);
+  const symbols = sections.find(({ type }) => type === SHT_DYNSYM);
+  if (!symbols) return elf;
+  const strings = sections[symbols.link]?.offset ?? 0;
+  for (let at = symbols.offset; at < symbols.offset + symbols.size; at += SYMBOL_BYTES) {
+    // The upper half of st_info is the binding.
+    if (names.includes(textAt(elf, strings + elf.readUInt32LE(at))))
+      elf.writeUInt8((STB_WEAK << 4) | (elf.readUInt8(at + 4) & 0xf), at + 4);
   }
   return elf;
 }

@@ -13,7 +13,7 @@ import { writeFileAtomic } from "../src/base/storage/file.ts";
 import { removeTree } from "../src/base/storage/remove-tree.ts";
 import { type Component, hostLibraries } from "./components.ts";
 import { outputOf } from "./debian-archive.ts";
-import { isElf, neededLibraries, withoutC23Symbols } from "./glibc.ts";
+import { isElf, neededLibraries, withoutC23Symbols, withWeakImports } from "./glibc.ts";
 
 /** Contents by path. Each file comes after those that it needs. */
 export type ProgramFiles = Map<string, Buffer>;
@@ -66,11 +66,12 @@ export function layOut({ files, into }: Component, read: (name: string) => Buffe
 /** Lays out locked packages so that they run on the oldest supported glibc. `patched` names the files that this changed. */
 export function portableFiles(component: Component, tree: string): { files: ProgramFiles; patched: string[] } {
   const patched: string[] = [];
+  const unused = Object.values(component.unusedImports ?? {}).flat();
   const files = layOut(component, (name) => {
     const original = elfIn(tree, name);
     if (!original) return undefined;
     try {
-      const portable = withoutC23Symbols(original);
+      const portable = withWeakImports(withoutC23Symbols(original), unused);
       if (!portable.equals(original)) patched.push(name);
       return portable;
     } catch (error) {

@@ -27,7 +27,8 @@ export function copyrightIn(file: string): string {
 const modification = (name: string): Notice => ({
   title: `About the modified ${name}`,
   text: `This file differs from Debian's, so that it runs on glibc ${OLDEST_GLIBC}. Its dynamic symbol and version
-tables name strtol and its relatives instead of their __isoc23_ variants. Its code is unchanged.
+tables name strtol and its relatives instead of their __isoc23_ variants, and may mark functions that it
+never calls as weak. Its code is unchanged.
 The change is made by packaging/glibc.ts in Skein's sources.`,
 });
 

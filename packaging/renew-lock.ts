@@ -24,10 +24,10 @@ import { copyrightIn, releasePrograms } from "./release-programs.ts";
 const IMPORT_DELAY_MS = 12 * 3_600_000;
 
 /** Throws if a package needs a newer library than the oldest supported host has. Debian derives these versions from the symbols. */
-export function checkHostLibraries({ Package, Depends = "" }: Stanza): void {
+export function checkHostLibraries({ Package, Depends = "" }: Stanza, ignored: readonly string[] = []): void {
   for (const [, name = "", needed = ""] of Depends.matchAll(/(\S+) \(>?= (?:\d+:)?([^)]+)\)/g)) {
     const oldest = hostLibraries[name]?.version;
-    if (oldest && !isInRange(oldest, [needed]))
+    if (oldest && !ignored.includes(name) && !isInRange(oldest, [needed]))
       throw new Error(`${Package} needs ${name} ${needed}, but a host may have only ${oldest}`);
   }
 }
@@ -84,14 +84,16 @@ class Resolver {
     this.#snapshots = new Map(files.map(({ sha256, snapshot }) => [sha256, snapshot]));
   }
 
-  add(name: string, { suites, range, libraries = {}, linked = [] }: Component, architecture: Architecture): void {
-    const suite = suites.find((each) => isInRange(this.#open(each, architecture).find(name)?.Version ?? "", range));
-    if (!suite) throw new Error(`Debian (${suites.join(", ")}) has no ${name} in the range ${range.join(" to ")}`);
-    const index = this.#open(suite, architecture);
+  add(name: string, component: Component, architecture: Architecture): void {
+    const { suites, range, libraries = {}, librarySuites = {}, unusedImports = {}, linked = [] } = component;
+    const own = suites.find((each) => isInRange(this.#open(each, architecture).find(name)?.Version ?? "", range));
+    if (!own) throw new Error(`Debian (${suites.join(", ")}) has no ${name} in the range ${range.join(" to ")}`);
     for (const each of [name, ...Object.keys(libraries)]) {
+      const suite = librarySuites[each] ?? own;
+      const index = this.#open(suite, architecture);
       const stanza = index.find(each);
       if (!stanza) throw new Error(`Debian ${suite} has no ${each} for ${architecture}`);
-      checkHostLibraries(stanza);
+      checkHostLibraries(stanza, Object.keys(unusedImports));
       const { Version: version = "", Filename = "", SHA256 = "" } = stanza;
       const source = sourceOf(stanza);
       this.lock.packages[architecture][each] = { version, source, ...this.#file(index, Filename, SHA256) };

@@ -120,7 +120,7 @@ export const settings: readonly Setting[] = [
     name: "default-runtime",
     kind: "text",
     value: "NAME",
-    help: "default OCI runtime: runc, crun or a name from --add-runtime (default: runc, or crun if only that is installed)",
+    help: "default OCI runtime: runc, crun or a name from --add-runtime (default: crun, or runc if crun is older than the bundled one)",
     reloads: true,
   },
   {

@@ -119,7 +119,6 @@ class ContainerdRuntime implements Runtime {
   readonly #found: readonly OciRuntime[];
   readonly #copies = new Map<string, PrivateCopy>();
   readonly #poll: NodeJS.Timeout;
-  readonly #wrap: (runtime: OciRuntime) => OciRuntime;
   readonly #containerd: Containerd;
   readonly #supervisor: Supervisor | undefined;
   readonly #exits: Exits;
@@ -147,7 +146,6 @@ class ContainerdRuntime implements Runtime {
     this.images = images;
     this.layers = images.layers();
     this.#found = options.ociRuntimes ?? findRuntimes(options.defaultRuntime);
-    this.#wrap = runtimeWrapper(`${options.root}/oci`, hasMixedControllers());
     this.appArmor = new AppArmor(log);
     this.#exits = new Exits(containerd, log, systemClock, supervisor?.stopped);
     this.#stored = new StoredContainers(containerd, (id) => images.topOf(id));
@@ -159,7 +157,8 @@ class ContainerdRuntime implements Runtime {
         run: options.run,
         socket: options.address ?? containerdPaths(options).socket,
         cgroups: this.#cgroups,
-        ociRuntimes: () => this.#called(),
+        ociRuntimes: () => this.ociRuntimes,
+        wrap: runtimeWrapper(`${options.root}/oci`, hasMixedControllers()),
         initPath: options.initPath,
         appArmor: this.appArmor,
         shared: options.address !== undefined,
@@ -194,11 +193,6 @@ class ContainerdRuntime implements Runtime {
       this.#copies.set(name, copy);
       return { name, path: copy.path() ?? path };
     });
-  }
-
-  /** The runtimes with the paths that shims must call. */
-  #called(): readonly OciRuntime[] {
-    return this.ociRuntimes.map(this.#wrap);
   }
 
   /**

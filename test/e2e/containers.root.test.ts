@@ -1,4 +1,3 @@
-// @default-runtime
 /**
  * Container operations beyond `run`, and their error cases: listing, sizes, cp, logs, links, volumes backed by mounts,
  * invalid requests and client disconnects. `--docker` runs the tests against Docker Engine.
@@ -989,6 +988,5 @@ test("containers and execs do not inherit containerd's OOM score", skipControl, 
   assert.equal((await scoreOfContainerd(300)).code, 0);
   await host.docker("run", "-d", "--name", "scored", "alpine", "sleep", "600");
   await scoreOfContainerd(0);
-  const script = 'until [ "$(cat /proc/$$/oom_score_adj)" = 0 ]; do sleep 0.1; done; cat /proc/1/oom_score_adj';
-  assert.equal(await host.docker("exec", "scored", "sh", "-c", script), "0");
+  assert.equal(await host.docker("exec", "scored", "cat", "/proc/self/oom_score_adj", "/proc/1/oom_score_adj"), "0\n0");
 });

@@ -1,4 +1,3 @@
-// @default-runtime
 /**
  * Every flag in the CLI's help for `docker run` either works or is rejected by name. A flag without a row in the table
  * fails the test. `--docker` runs the tests against Docker Engine.

@@ -17,8 +17,9 @@ import { gone, unlisted } from "./containers/verdict.ts";
 /** A probe that ends early would agree with another that does. */
 const MIN_FACTS = 200;
 
-/** Docker connects a container's networks in random order, and the CLI sorts a service's by their random IDs. */
-const unordered = /^(networks|task-overlays) (order of links|text \/etc\/hosts):/;
+/** Docker connects a container's networks in random order, and the CLI sorts a service's by their random IDs. It also shuffles secrets. */
+const unordered =
+  /^((networks|task-overlays) (order of links|text \/etc\/hosts)|task-secret\S+ mount \/run\/secrets\/\w+ source):/;
 
 const recorders = [
   { name: "build", record: (subject: Subject) => subject.recordBuild() },
@@ -45,10 +46,7 @@ after(() => cleanup.disposeAsync());
 
 for (const { name, record } of chosen) {
   test(name, async () => {
-    // crun runs last, because its exec briefly changes the owner of the /dev/null that all three hosts share.
-    const runs: Promise<Facts>[] = subjects.slice(0, -1).map(record);
-    await Promise.allSettled(runs);
-    runs.push(...subjects.slice(-1).map(record));
+    const runs: Promise<Facts>[] = subjects.map(record);
     // A failure on one host must not start the next case while the others are still busy.
     await Promise.allSettled(runs);
     const [docker, runc, crun] = await Promise.all(runs);

@@ -18,7 +18,7 @@ async function runProcess(job: Job, flags: TestFlags, onLine: (line: string) => 
   const env = {
     ...process.env,
     NODE_TEST_CONTEXT: undefined,
-    SKEIN_LAB_RUNTIME: job.runtime,
+    SKEIN_LAB_RUNTIME: flags.with.runtime,
     [FLAGS_VARIABLE]: JSON.stringify(flags),
   };
   const child = spawn(program, args, { cwd: root, env, stdio: ["ignore", "pipe", "pipe"] });

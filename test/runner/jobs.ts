@@ -12,8 +12,6 @@ export interface Job {
   readonly slots: number;
   readonly needsImages: boolean;
   readonly timeoutMs: number;
-  /** The OCI runtime of its labs, unless that is the default. */
-  readonly runtime?: string | undefined;
 }
 
 /** Timeouts only end a hang. A test may take half as long as its process. */
@@ -79,10 +77,6 @@ function slotsOf(file: string): number {
 const processOf = (file: string): string =>
   ["unit", "e2e"].includes(folderOf(file)) && !hasTag(file, "isolated") ? file.split("/", 3).join("/") : file;
 
-/** crun saves the integration tier several minutes. Files that test what the runtime does are tagged to keep the default. */
-const runtimeOf = (files: readonly string[]): string | undefined =>
-  files.every((file) => tierOf(file) === "integration" && !hasTag(file, "default-runtime")) ? "crun" : undefined;
-
 /**
  * Higher ranks start first. A lab has one CPU weight per host, and all daemons outside of labs share a single one. Beside labs
  * they would miss their protocols' timeouts, so they run before them. Otherwise, what is likely to take longest is first.
@@ -110,7 +104,6 @@ export function jobsOf(all: readonly string[], flags: Partial<TestFlags>): Job[]
       slots: Math.max(...files.map(slotsOf)),
       needsImages,
       timeoutMs,
-      runtime: flags.with?.runtime ?? runtimeOf(files),
     };
     return { job, rank: rankOf(file), size: files.reduce((sum, each) => sum + sizeOf(each), 0) };
   });

@@ -37,7 +37,5 @@ export const sizeOf = (file: string): number =>
   modulesOf(file).reduce((sum, module) => sum + (module.startsWith("test/support/") ? 0 : textOf(module).length), 0);
 
 /** Whether a line of the file begins with `// @tag`. */
-export const hasTag = (
-  file: string,
-  tag: "isolated" | "user-mode" | "slowed-clock" | "default-runtime" | "slow",
-): boolean => new RegExp(`^// @${tag}\\b`, "m").test(textOf(file));
+export const hasTag = (file: string, tag: "isolated" | "user-mode" | "slowed-clock" | "slow"): boolean =>
+  new RegExp(`^// @${tag}\\b`, "m").test(textOf(file));

@@ -2,7 +2,7 @@
  * Finds OOM kills in the kernel log. A cgroup's own counter disappears with the cgroup, which systemd removes as soon
  * as it is empty.
  */
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import * as libc from "../libc.ts";
 
 interface Kill {
@@ -44,12 +44,13 @@ export class OomLog {
 }
 
 /**
- * Sets a process's `oom_score_adj`. crun sets no score for an exec, and before 1.9 none that is 0, so the process would
- * keep containerd's.
+ * Raises a process's `oom_score_adj` to at least `score`. An exec inherits the shim's if its container runs on crun without
+ * the wrapper of `runtime/oci.ts`, as those do that an earlier version started.
  */
-export function setOomScore(pid: number, score: number): void {
+export function raiseOomScore(pid: number, score: number): void {
+  const path = `/proc/${pid}/oom_score_adj`;
   try {
-    writeFileSync(`/proc/${pid}/oom_score_adj`, String(score));
+    if (Number(readFileSync(path, "utf8")) < score) writeFileSync(path, String(score));
   } catch {
     // The process has already exited.
   }

@@ -18,16 +18,14 @@ import { sleep, systemClock } from "../../base/time/clock.ts";
 import { pollUntil } from "../../base/time/repeat.ts";
 import { cgroupProcesses, cgroupTrees, oomKills } from "../../kernel/process/cgroup.ts";
 import { withCgroupWarmup } from "../../kernel/process/cgroup-migration-warmup.ts";
-import { setOomScore } from "../../kernel/process/oom.ts";
 import type { AppArmor } from "../apparmor.ts";
 import { type CgroupLocation, cgroupOf, cgroupsPath } from "../cgroups.ts";
-import { CompiledSeccomp } from "../compiled-seccomp.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { ifFound, ignoreNotFound, isTimeout, translate, translateStart } from "../containerd/errors.ts";
 import { viewOf } from "../images/view.ts";
 import { writeInitFiles } from "../init-files.ts";
 import { explainLayerError } from "../layer-storage.ts";
-import { type OciRuntime, runtimeNamed } from "../oci.ts";
+import { type OciRuntime, type RuntimeWrapper, runtimeNamed } from "../oci.ts";
 import type { SnapshotMount } from "../rootfs.ts";
 import { layersOf } from "../rootfs.ts";
 import { ociSpec } from "../spec/generate.ts";
@@ -54,6 +52,7 @@ export interface ContainersOptions {
   readonly socket: string;
   readonly cgroups: CgroupLocation;
   readonly ociRuntimes: () => readonly OciRuntime[];
+  readonly wrap: RuntimeWrapper;
   readonly initPath: string | undefined;
   readonly appArmor: AppArmor;
   /** Other engines may have containers in the same containerd. */
@@ -111,7 +110,6 @@ export class TaskContainers {
   readonly #orphans: Orphans;
   readonly #holder: FifoHolder;
   readonly #deletions = new ShimLimiter();
-  readonly #seccomp = new CompiledSeccomp();
   readonly #lacksX32 = kernelLacksX32();
 
   constructor(containerd: Containerd, stored: StoredContainers, exits: Exits, options: ContainersOptions, log: Logger) {
@@ -187,9 +185,8 @@ export class TaskContainers {
     const call = this.#containerd.call({ timeoutMs: START_TIMEOUT_MS });
     const oci = runtimeNamed(this.#options.ociRuntimes(), spec.ociRuntime ?? "");
     const whole = await withReadOnlyBelow(spec, oci);
-    const wanted = await this.#recordFor(whole, layersOf(mounts), this.#shm.open(spec));
-    const isCrun = oci.name === "crun";
-    const record = isCrun ? this.#seccomp.with(wanted) : wanted;
+    const { path } = this.#options.wrap(oci, spec.oomScoreAdj);
+    const record = await this.#recordFor(whole, layersOf(mounts), this.#shm.open(spec));
     const fifos = makeFifos(this.#fifoDir(id), { stdin: spec.openStdin, tty: spec.tty });
     const exit = this.#exits.expect(id);
     const io = this.#openNew(id, fifos);
@@ -201,18 +198,16 @@ export class TaskContainers {
         rootfs: mounts.map(({ type, source, options }) => ({ type, source, options: [...options] })),
         ...fifos,
         terminal: spec.tty,
-        options: runcOptions(`${this.#options.run}/${oci.name}`, oci.path, this.#options.cgroups.driver),
+        options: runcOptions(`${this.#options.run}/${oci.name}`, path, this.#options.cgroups.driver),
       };
       const create = () => tasks.create(task, call);
       // If the task already exists, an earlier daemon left it behind, perhaps partly deleted. Delete it and try again.
-      const waiting = (await allowExisting(create())) ?? (await this.#delete(id).then(create));
+      if (!(await allowExisting(create()))) await this.#delete(id).then(create);
       created = true;
-      if (isCrun && waiting) setOomScore(waiting.pid, record.process.oomScoreAdj ?? 0);
       this.#uncertain.delete(id);
       const { pid } = await tasks.start({ containerId: id }, call);
       this.#exits.started(id, "", pid);
       this.#stored.started(id, record);
-      if (isCrun) this.#seccomp.learn(record, this.#crunState(id));
       return this.#track(id, pid, io, exit, record.linux.cgroupsPath);
     } catch (error) {
       this.#exits.forget(id);

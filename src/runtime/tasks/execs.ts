@@ -14,7 +14,7 @@ import { OrphanedExecs } from "./crash-cleanup.ts";
 import { restoreNullDevice } from "./null-device.ts";
 import { START_TIMEOUT_MS, DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
-import { setOomScore } from "../../kernel/process/oom.ts";
+import { raiseOomScore } from "../../kernel/process/oom.ts";
 
 /**
  * Limits concurrent exec starts per container. The shim queues up to 32 child exits, of runtimes and execs alike, and
@@ -78,7 +78,7 @@ export class Execs implements Disposable {
       await tasks.exec({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) }, call(START_TIMEOUT_MS));
       const { pid } = await tasks.start(command, call(START_TIMEOUT_MS)).finally(restoreNullDevice);
       exits.started(id, execId, pid);
-      setOomScore(pid, process.oomScoreAdj ?? 0);
+      raiseOomScore(pid, process.oomScoreAdj ?? 0);
       this.#open.set(io, id);
       void raw.then(async () => {
         // Drain before deleting: the shim drops pending output two seconds after the delete.

@@ -10,7 +10,7 @@ import type { Logger } from "../../base/log.ts";
 import { processRef, terminate } from "../../base/process/process.ts";
 import { sleep, systemClock } from "../../base/time/clock.ts";
 import { cgroupProcesses, thawCgroup } from "../../kernel/process/cgroup.ts";
-import type { OciRuntime } from "../oci.ts";
+import type { OciRuntime, RuntimeWrapper } from "../oci.ts";
 import { shims } from "./shims.ts";
 
 /** Docker's default stop timeout. */
@@ -24,11 +24,15 @@ export interface OrphanOptions {
   readonly socket: string;
   readonly namespace: string;
   readonly ociRuntimes: () => readonly OciRuntime[];
+  readonly wrap: RuntimeWrapper;
 }
 
-/** Whether a shim failed because the runtime that it was started with no longer exists. These are the words of Go's os/exec. */
+/**
+ * Whether a shim failed because the runtime that it was started with no longer exists. These are the words of Go's
+ * os/exec, for the program itself and for a wrapper script.
+ */
 export const isRuntimeMissing = (error: unknown): boolean =>
-  /fork\/exec [^:]+: no such file or directory/.test(messageOf(error));
+  /fork\/exec [^:]+: no such file or directory|exit status 127\b/.test(messageOf(error));
 
 /** Whether a call failed because the shim has died, while containerd still lists its task. */
 export const isShimClosed = (error: unknown): boolean => messageOf(error).includes("ttrpc: closed");
@@ -85,15 +89,15 @@ export class Orphans {
    * start.
    */
   async removeShim(id: string): Promise<void> {
-    const { socket, namespace, ociRuntimes } = this.#options;
+    const { socket, namespace, ociRuntimes, wrap } = this.#options;
     for (const { pid } of shims(socket, namespace).filter((shim) => shim.id === id)) {
       this.#log.warn("killing an orphaned shim", { container: id, pid });
       const shim = processRef(pid);
       if (shim) await terminate(shim, "SIGKILL", GRACE_MS);
     }
-    for (const { name, path } of ociRuntimes()) {
-      const root = `${this.#options.run}/${name}/${namespace}`;
-      if (existsSync(`${root}/${id}`)) await run(path, ["--root", root, "delete", "--force", id]);
+    for (const runtime of ociRuntimes()) {
+      const root = `${this.#options.run}/${runtime.name}/${namespace}`;
+      if (existsSync(`${root}/${id}`)) await run(wrap(runtime).path, ["--root", root, "delete", "--force", id]);
     }
   }
 }

@@ -9,7 +9,7 @@ import { formerDockerRoot } from "../../engine/former-docker-root.ts";
 import type { HostConfig } from "../../engine/request-schemas.ts";
 import type { ContainerRecord, MountPoint } from "../../engine/store/container-record.ts";
 import { NEVER } from "../../engine/time.ts";
-import { runtimeNamed } from "../../runtime/oci.ts";
+import { findRuntime, runtimeNamed } from "../../runtime/oci.ts";
 import type { Image } from "../../runtime/types.ts";
 import { type HostEngineInfo, type InspectedContainer, isGenerated, inspectedName } from "../inventory.ts";
 import type { Conversion, MovedContainer } from "../journal.ts";
@@ -17,14 +17,15 @@ import { movedEndpoints, noRestart } from "./workloads.ts";
 
 type ImageFinder = (ref: string) => Image | undefined;
 
-/** Throws for a runtime that Skein lacks. A container on the source's default runtime gets Skein's default. */
+/** Throws for a runtime that Skein lacks. If that was the source's default, the container gets Skein's default instead. */
 export function hostConfigOf(
   { HostConfig }: InspectedContainer,
   info: HostEngineInfo,
   config: DaemonConfig,
 ): HostConfig {
-  const isDefault = HostConfig.Runtime === info.DefaultRuntime;
-  const { name } = runtimeNamed(config.ociRuntimes, isDefault ? "" : HostConfig.Runtime);
+  const own = HostConfig.Runtime;
+  const isReplaced = own === info.DefaultRuntime && !findRuntime(config.ociRuntimes, own);
+  const { name } = runtimeNamed(config.ociRuntimes, isReplaced ? "" : own);
   return withContainerDefaults({ ...HostConfig, Runtime: name }, config.containers);
 }
 

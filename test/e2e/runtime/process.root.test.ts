@@ -1,4 +1,3 @@
-// @default-runtime
 /**
  * The initial state of a container's processes, and how their output is stored: terminals, variables, limits and logs.
  * `--docker` runs the tests against Docker Engine; some need a version newer than 20.10.
@@ -34,7 +33,7 @@ test("a terminal has the client's size from the first instruction on", async () 
   await host.docker("start", "sized");
   await eventually("the container has logged", async () => (await host.attempt("logs", "sized")).stdout !== "");
   assert.equal(await host.docker("logs", "sized"), "57 123");
-  // crun sets no initial size on an exec's TTY. The resize follows immediately afterwards.
+  // crun sets the size of an exec's TTY while the command is starting.
   await start("other", "--runtime", "runc");
   for (let height = 31; height < 36; height++) {
     const exec = { Cmd: ["stty", "size"], Tty: true, AttachStdout: true, ConsoleSize: [height, 99] };
@@ -57,7 +56,9 @@ test("an exec has its user's HOME, or /, and the container's OOM score adjustmen
   await start("app", "--user", "1234", "--oom-score-adj", "300");
   const home = (...flags: string[]) => host.docker("exec", ...flags, "app", "sh", "-c", "echo $HOME");
   assert.deepEqual([await home(), await home("-u", "root"), await home("-e", "HOME=/x")], ["/", "/root", "/x"]);
-  assert.equal(await host.docker("exec", "app", "sh", "-c", "sleep 1; cat /proc/$$/oom_score_adj"), "300");
+  // A child inherits the score that its parent had at the fork.
+  for (let round = 0; round < 5; round++)
+    assert.equal(await host.docker("exec", "app", "sh", "-c", "cat /proc/self/oom_score_adj; :"), "300");
 });
 
 test("the host's /dev/null stays owned by root after an exec as another user", async () => {

@@ -1,4 +1,4 @@
-/** Both OCI runtimes work, and runc is the default, also where controllers of both cgroup versions are in use. */
+/** Both OCI runtimes work, and crun is the default, also where controllers of both cgroup versions are in use. */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { test } from "node:test";
@@ -12,7 +12,7 @@ const cgroupMounts = () =>
 for (const name of ["crun", "runc"]) {
   test(`a container's life under ${name}`, async () => {
     const before = cgroupMounts();
-    await using b = await bench(undefined, name === "runc" ? {} : { defaultRuntime: name });
+    await using b = await bench(undefined, name === "crun" ? {} : { defaultRuntime: name });
     const { runtime } = b;
     assert.equal(runtime.ociRuntimes[0]?.name, name);
     assert.equal((await runtime.version()).runtime, name);

@@ -28,7 +28,8 @@ function programs() {
   // The machine's own containerd and runc must not be found.
   const tools = join(dir.path, "tools");
   mkdirSync(tools);
-  for (const name of ["ldd", "tail", "sleep", "sh", "tar"]) symlinkSync(`/usr/bin/${name}`, join(tools, name));
+  for (const name of ["ldd", "tail", "sleep", "sh", "tar", "unshare", "mount", "umount"])
+    symlinkSync(`/usr/bin/${name}`, join(tools, name));
   const { PATH } = process.env;
   Object.assign(process.env, { PATH: `${host}:${tools}`, SKEIN_PROGRAMS: release });
   return {
@@ -95,25 +96,27 @@ test("a container whose task the next containerd has lost is stopped before it c
   await assertStartsAgain(next, b, "db");
 });
 
-test("without its runtime, a container can be stopped, and does not outlive the exit that a dead shim causes", async () => {
-  using dir = mkdtempDisposableSync(join(tmpdir(), "runtime-"));
-  const runc = { name: "runc", path: join(dir.path, "runc") };
-  symlinkSync(join(real, "runc"), runc.path);
-  await using b = await bench(undefined, { ociRuntimes: [runc] });
-  const [stopped, stubborn] = [await startServer(b, "stopped"), await startServer(b, "stubborn", "")];
-  rmSync(runc.path);
-  runc.path = join(real, "runc");
+for (const name of ["runc", "crun"]) {
+  test(`without ${name}, a container can be stopped, and does not outlive the exit that a dead shim causes`, async () => {
+    using dir = mkdtempDisposableSync(join(tmpdir(), "runtime-"));
+    const oci = { name, path: join(dir.path, name) };
+    writeFileSync(oci.path, `#!/bin/sh\nexec ${join(real, name)} "$@"\n`, { mode: 0o755 });
+    await using b = await bench(undefined, { ociRuntimes: [oci] });
+    const [stopped, stubborn] = [await startServer(b, "stopped"), await startServer(b, "stubborn", "")];
+    rmSync(oci.path);
+    oci.path = join(real, name);
 
-  const shim = shims(`${b.dir}/run/containerd/containerd.sock`, "skein").find(({ id }) => id === "stubborn");
-  assert.ok(shim);
-  const atExit = stubborn.exit.then(() => processRef(stubborn.pid));
-  process.kill(shim.pid, "SIGKILL");
-  await b.runtime.kill("stopped", 15);
-  assert.equal((await stopped.exit).exitCode, 7);
-  await assertStartsAgain(b.runtime, b, "stopped");
-  assert.equal(await atExit, undefined);
-  await assertStartsAgain(b.runtime, b, "stubborn");
-});
+    const shim = shims(`${b.dir}/run/containerd/containerd.sock`, "skein").find(({ id }) => id === "stubborn");
+    assert.ok(shim);
+    const atExit = stubborn.exit.then(() => processRef(stubborn.pid));
+    process.kill(shim.pid, "SIGKILL");
+    await b.runtime.kill("stopped", 15);
+    assert.equal((await stopped.exit).exitCode, 7);
+    await assertStartsAgain(b.runtime, b, "stopped");
+    assert.equal(await atExit, undefined);
+    await assertStartsAgain(b.runtime, b, "stubborn");
+  });
+}
 
 test("a bundled containerd of an older major version is not started while newer shims run", async () => {
   using host = programs();

@@ -107,27 +107,14 @@ export const fromDocker: readonly Known[] = [
 /** crun's value, then runc's. */
 export const betweenRuntimes: readonly Known[] = [
   { row: "keeps the runtime that it was created with", lines: [/inspect\.HostConfig\.Runtime: "crun" ≠ "runc"/] },
-  {
-    row: "tmpfs without a mode",
-    cases: /^(tmpfs|tmpfs-mounts|task-mounts)$/,
-    lines: [/file \/\w+: directory 1777 (.*) ≠ directory 7\d\d \1/, /mount \/\w+ superblock: (.*) ≠ \1,mode=7\d\d/],
-  },
   { row: "parent directory of a mount point", lines: [/file \/new: directory 1755 (.*) ≠ directory 755 \1/] },
+  { row: "standard streams", lines: [/(exec )?fd \d: pipe 600 (\d+):\d+ ≠ pipe 600 \2:0/] },
   {
-    row: "leads no session",
-    lines: [/exec process leads: group 0, session 0, terminal 0 ≠ group 1, session 1, terminal 0/],
-  },
-  { row: "containerd's OOM score", sometimes: true, lines: [/exec process oom_score_adj: .*/] },
-  {
-    row: "belongs to the container's user",
-    cases: /^terminal-user$/,
-    lines: [/exec fd \d: \S+ 620 1000:5 ≠ \S+ 620 65534:5/],
-  },
-  {
-    row: "standard streams",
+    row: "`/dev/console` of a container with a terminal",
+    cases: /^(terminal|terminal-user|task-process)$/,
     lines: [
-      /(exec )?fd \d: pipe 600 (\d+):\d+ ≠ pipe 600 \2:0/,
-      /((exec )?fd 0|file \/dev\/null): .* 666 [1-9]\d*:\d+.* ≠ .* 666 0:0.*/,
+      /file \/dev\/console: symbolic link .* -> '\/dev\/pts\/0' ≠ character special file .*/,
+      /mount \/dev\/console \w+: absent ≠ .*/,
     ],
   },
   {
@@ -140,7 +127,6 @@ export const betweenRuntimes: readonly Known[] = [
     lines: [
       /mount \/(proc\/\w+|sys(\/firmware|\/devices\/\S+)?) (superblock|source|type): .*/,
       /mount \/proc\/[\w-]+ options: ro,relatime ≠ .*/,
-      /mount \/dev\/console options: rw,relatime ≠ rw,nosuid,noexec,relatime/,
     ],
   },
   {

@@ -5,10 +5,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { notFound } from "../../../src/base/errors.ts";
+import { readSettings } from "../../../src/daemon/settings.ts";
 import { abandonedTasks } from "../../../src/takeover/abandoned-tasks.ts";
 import { snapshotDifferences, hostSnapshot } from "../../../src/takeover/comparison.ts";
 import { EngineClient } from "../../../src/takeover/engines/client.ts";
 import { returnFindings } from "../../../src/takeover/findings.ts";
+import { hostConfigOf } from "../../../src/takeover/host/container-record.ts";
 import { withFixedAddresses } from "../../../src/takeover/host/fixed-addresses.ts";
 import { movedEndpoints } from "../../../src/takeover/host/workloads.ts";
 import {
@@ -128,4 +130,19 @@ test("the way back needs consent for a MAC address, a runtime or a network that 
     /^.*MAC address on two\n.*no runtime runsc.*\n.*IPv4 addresses too$/,
   );
   assert.deepEqual(problems("28.5.2", { runsc: {} }), []);
+});
+
+test("a container keeps its runtime; only a default that Skein lacks is replaced", () => {
+  const ociRuntimes = ["crun", "runc"].map((name) => ({ name, path: `/${name}` }));
+  using dir = mkdtempDisposableSync(join(tmpdir(), "skein-runtime-"));
+  writeFileSync(join(dir.path, "skeind.json"), "{}");
+  const settings = readSettings(["--config-file", join(dir.path, "skeind.json")], {});
+  assert.ok("config" in settings);
+  const config = { ...settings.config, ociRuntimes };
+  const converted = (Runtime: string, DefaultRuntime: string) =>
+    hostConfigOf(container({ HostConfig: { Runtime } }), engineInfo({ DefaultRuntime }, ""), config).Runtime;
+  assert.equal(converted("runc", "runc"), "runc");
+  assert.equal(converted("io.containerd.runc.v2", "io.containerd.runc.v2"), "runc");
+  assert.equal(converted("docker-runc", "docker-runc"), "crun");
+  assert.throws(() => converted("runsc", "runc"), /unknown or invalid runtime name: runsc/);
 });

@@ -27,7 +27,7 @@ after(() => host?.[Symbol.asyncDispose]());
 test("docker info reports the driver, the version and the runtimes", async () => {
   const format =
     "{{.CgroupDriver}} {{.CgroupVersion}} {{.DefaultRuntime}} {{.MemoryLimit}} {{.CPUCfsQuota}} {{.PidsLimit}}";
-  assert.equal(await sh(`docker info -f '${format}'`), "systemd 2 runc true true true");
+  assert.equal(await sh(`docker info -f '${format}'`), "systemd 2 crun true true true");
 });
 
 for (const runtime of ["crun", "runc"]) {
@@ -99,6 +99,14 @@ for (const runtime of ["crun", "runc"]) {
     assert.equal(await state("killed"), "false 137");
     await sh("docker rm whole part killed");
     assert.equal(await left(), "");
+  });
+
+  test(`${runtime}: an exec starts with the container's OOM score`, async () => {
+    for (const score of [0, 300, -900]) {
+      await sh(`${run} -d --name scored --oom-score-adj ${score} box:1 sleep 1000d`);
+      assert.equal(await sh("docker exec scored sh -c 'cat /proc/self/oom_score_adj; :'"), String(score));
+      await sh("docker rm -f scored");
+    }
   });
 
   test(`${runtime}: a failed start leaves nothing behind`, async () => {
