@@ -1,7 +1,10 @@
 /** Tests the console's page in a real browser against a real swarm. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect, createServer } from "node:net";
 import { after, afterEach, before, test } from "node:test";
 import type { Page } from "playwright-core";
+import { DeployLock } from "../../src/base/stacks/deploy-lock.ts";
 import type { Console } from "../../src/console-server/single-user.ts";
 import { Browser, consoleFor, accessibilityViolations, tabTo } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";
@@ -482,6 +485,39 @@ test("a Compose file is previewed before it is deployed; removing a published se
   await remove.click();
   await eventually("it is gone", async () => (await lab.try("manager", "service", "inspect", "shop_door")).code !== 0);
   await page.goto(at(changing, "/services"));
+});
+
+test("a deploy waits for another user's, and is listed as failed if its connection breaks halfway", async (t) => {
+  const { socket } = lab.host("manager");
+  const relay = createServer((client) => {
+    const engine = connect(socket);
+    client.on("data", (data) =>
+      /^POST \S*\/services\/create/.test(String(data)) ? client.destroy() : engine.write(data),
+    );
+    client.on("error", () => {}).on("close", () => engine.destroy());
+    engine.on("error", () => {}).pipe(client);
+  });
+  await once(relay.listen(`${socket}.relay`), "listening");
+  t.after(() => relay.close());
+  await using unlucky = await consoleFor(`${socket}.relay`, true);
+  await using lock = new DeployLock({ kind: "unix", path: socket }, "half", "ann", "deploy");
+  await lock.tryLock();
+  await using tab = await browser.context.newPage();
+  await tab.goto(unlucky.link());
+  await tab.getByRole("link", { name: "Stacks" }).click();
+  await tab.getByRole("button", { name: "Deploy a Compose file …" }).click();
+  const dialog = tab.getByRole("dialog");
+  await dialog.getByLabel("Stack name").fill("half");
+  await dialog.getByLabel("Compose file", { exact: true }).fill("services: { web: { image: skein/hello } }");
+  await dialog.getByRole("button", { name: "Preview changes" }).click();
+  await dialog.getByRole("button", { name: "Apply" }).click();
+  await dialog.getByText("ann is deploying half. Waiting for that to end …").waitFor();
+  browser.expectFailures(/POST \/api\/stacks\/half\/deploy 503/);
+  await lock.unlock();
+  await dialog.getByText(/the deploy failed, and may be partly applied/i).waitFor();
+  await tab.goto(at(unlucky, "/"));
+  await tab.getByText(/deploy failed/).waitFor();
+  await lab.ok("manager", "network", "rm", "half_default");
 });
 
 test("an edit survives a selection that ends outside its dialog; Escape and a click outside ask first", async () => {
