@@ -160,7 +160,7 @@ function RollbackEffects({ plan }: { readonly plan: RollbackPlan<PlanView> }) {
       ))}
       {missing.length > 0 && <p class="soft">Removed since, and not created again: {list(missing)}.</p>}
       <p class="soft">
-        Data and replica counts stay as they are, and pinned services keep their volumes and constraints.
+        Data and replica counts stay as they are, and services with data keep their volumes and constraints.
       </p>
     </div>
   );

@@ -14,7 +14,7 @@ import {
 } from "../../swarm/releases/history.ts";
 import { dropLock, liveLock, requireLock, takeLock } from "../../swarm/releases/lock.ts";
 import { type LockRecord, type ReleaseRecord, restorableSpecs, storedReleases } from "../../swarm/releases/records.ts";
-import { withdrawnJobs } from "../../swarm/releases/rollback.ts";
+import { withdrawnJobs } from "../../swarm/releases/jobs.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";

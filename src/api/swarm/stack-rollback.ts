@@ -62,6 +62,12 @@ async function planRollback(api: SwarmApi, stack: string, choice: RollbackChoice
   const verdicts = servicesOfStack(control, stack).length > 0 ? listVerdicts(control, stack, nowOf(api)).services : [];
   const failed = verdicts.flatMap(({ name, state }) => (state === "failed" ? name : []));
   const { updates, problems, unrestored, ...effects } = rollbackSteps(control, stack, target, later, choice, failed);
+  const latest = releases.at(-1);
+  const isRepeated = latest?.restores?.number === target.number && latest.result === "failed";
+  if (isRepeated && failed.length > 0 && updates.length + effects.started.length + effects.undecided.length === 0)
+    throw invalid(
+      `${failed.join(" and ")} failed after the rollback to ${target.number}; name another release, or deploy a fix`,
+    );
   const specs = updates.map(({ spec }) => spec);
   const { previews, problems: refusals } = await rehearseSpecs(api, control.draft(), specs);
   const obstacles = [...problems, ...refusals, ...(await missingImages(api, control, updates))];

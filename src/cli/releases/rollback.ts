@@ -35,7 +35,7 @@ function rollbackLines(plan: RollbackPlan<PlanView>, networks: RunningStack["net
     ...plan.kept.map(({ name, reason }) => planRow("stays", `${name}: ${reason}`)),
     ...plan.missing.map((name) => planRow("absent", `${name}: it was removed, and a rollback creates no service`)),
     "",
-    "Data and replica counts stay as they are, and pinned services keep their volumes and constraints.",
+    "Data and replica counts stay as they are, and services with data keep their volumes and constraints.",
     ...(jobs ? [`Jobs that have run since release ${number}, and are not undone: ${jobs}`] : []),
   ];
 }

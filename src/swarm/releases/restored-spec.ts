@@ -1,15 +1,16 @@
 /** Builds the spec that a rollback gives a service: the release's code with the present data and size. Pure. */
 import { posix } from "node:path";
 import { clone, create, equals } from "@bufbuild/protobuf";
-import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Service, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { type Mount, Mount_Type, PlacementSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { type Mount, PlacementSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { splitDomain } from "../../base/image-reference.ts";
 import type { LabelName } from "../../base/labels/table.ts";
 import { domainsOf, PASSWORD_LABEL } from "../../base/net/https-labels.ts";
-import { stays } from "../manager/deciding/data/pins/pinned.ts";
+import { isPinTurnedOff, modelTask, stays } from "../manager/deciding/data/pins/pinned.ts";
 import { containerOf } from "../specs/image-pin.ts";
 import { AFTER_LABEL, prerequisitesOf } from "../specs/start-order.ts";
+import { storageOf } from "../volumes/storage.ts";
 
 /** These decide where a pinned service's data is, and who may write to it. */
 const dataLabels: readonly LabelName[] = [
@@ -54,35 +55,25 @@ function restoreImage(restored: ContainerSpec, present: ContainerSpec): void {
     restored.pullOptions = present.pullOptions;
 }
 
-/** The release's data mounts at paths where nothing is mounted now. Without them, its code would write to the container. */
-export function returningMounts(present: ServiceSpec, saved: ServiceSpec): Mount[] {
-  const mountsOf = ({ task }: ServiceSpec) => containerOf(task)?.mounts ?? [];
+const mountsOf = ({ task }: ServiceSpec) => containerOf(task)?.mounts ?? [];
+
+const dataMountsOf = (spec: ServiceSpec | undefined): Mount[] =>
+  storageOf(modelTask(create(ServiceSchema, { spec }))).flatMap(({ mount, writable }) => (writable ? mount : []));
+
+/** Whether the service is pinned, or writes to a volume or a host's directory without having turned its pin off. */
+export const hasData = (service: Service): boolean =>
+  stays(service) || (!isPinTurnedOff(service) && dataMountsOf(service.spec).length > 0);
+
+/** The release's mounts at paths where nothing is mounted now. Its code needs them. */
+function returningMounts(present: ServiceSpec, saved: readonly Mount[]): Mount[] {
   const pathOf = ({ target }: Mount) => posix.resolve("/", target);
   const mounted = mountsOf(present).map(pathOf);
-  return mountsOf(saved).filter(
-    (mount) => mount.type !== Mount_Type.TMPFS && mount.source && !mount.readonly && !mounted.includes(pathOf(mount)),
-  );
+  return saved.filter((mount) => !mounted.includes(pathOf(mount)));
 }
 
-const networksOf = (spec: ServiceSpec) => spec.task?.networks ?? [];
-const sharedNetwork = (spec: ServiceSpec, other: ServiceSpec) =>
-  networksOf(spec).find(({ target }) => networksOf(other).some((network) => network.target === target));
-
-/** Adds networks, so that a restored service still reaches each neighbour in the release that does not go back with it. */
-export function withStayingNeighbours(
-  restored: ServiceSpec,
-  present: ServiceSpec,
-  staying: readonly { readonly saved: ServiceSpec; readonly present: ServiceSpec }[],
-): ServiceSpec {
-  const spec = clone(ServiceSpecSchema, restored);
-  for (const other of staying) {
-    const former = sharedNetwork(restored, other.saved);
-    if (!former || sharedNetwork(spec, other.present)) continue;
-    const { target } = sharedNetwork(present, other.present) ?? networksOf(other.present)[0] ?? {};
-    if (target) spec.task?.networks.push({ ...former, target });
-  }
-  return spec;
-}
+/** Such a mount may have old data, or none any more. */
+export const returningData = (present: ServiceSpec, saved: ServiceSpec): Mount[] =>
+  returningMounts(present, dataMountsOf(saved));
 
 export function restoredSpec(service: Service, present: ServiceSpec, saved: ServiceSpec): ServiceSpec {
   const spec = clone(ServiceSpecSchema, saved);
@@ -95,9 +86,9 @@ export function restoredSpec(service: Service, present: ServiceSpec, saved: Serv
   // A site must not become public again. The password's secret is not part of a release either.
   const password = present.annotations?.labels[PASSWORD_LABEL];
   if (password && domainsOf(spec.annotations.labels).length > 0) spec.annotations.labels[PASSWORD_LABEL] = password;
-  if (stays(service)) {
-    const returning = returningMounts(present, saved);
-    const isMoved = (mount: Mount) => returning.some(({ source }) => source === mount.source);
+  if (hasData(service)) {
+    const returning = returningMounts(present, mountsOf(saved));
+    const isMoved = (mount: Mount) => returningData(present, saved).some(({ source }) => source === mount.source);
     container.mounts = [...presentContainer.mounts.filter((mount) => !isMoved(mount)), ...returning];
     const constraints = present.task?.placement?.constraints ?? [];
     if (spec.task.placement || constraints.length > 0)

@@ -1,15 +1,12 @@
 /** Decides which services a rollback changes, starts and leaves alone. It only reads the swarm. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { RestartPolicy_RestartCondition } from "#proto/docker/swarmkit/types_pb.js";
 import { notFound } from "../../base/errors.ts";
 import { isBuildTag, parseReference, repositoryOf } from "../../base/image-reference.ts";
 import { labelValue } from "../../base/labels/values.ts";
 import type { RollbackChoice, RollbackEffects } from "../../base/stacks/types.ts";
-import { stays } from "../manager/deciding/data/pins/pinned.ts";
 import { scheduleOf } from "../manager/deciding/jobs/record.ts";
 import { listJobs } from "../manager/deciding/jobs/status.ts";
-import { isFinishedScript } from "../manager/deciding/orchestrator/tasks/one-shot.ts";
 import { isUpdateWaiting } from "../manager/deciding/orchestrator/updates/update-status.ts";
 import { isJob } from "../manager/common/tasks.ts";
 import { containerOf } from "../specs/image-pin.ts";
@@ -17,15 +14,17 @@ import { prerequisitesOf } from "../specs/start-order.ts";
 import { nameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { accessOf } from "../volumes/access.ts";
+import { connectedSpec, type Neighbour } from "./connections.ts";
 import { latestRunNumber, servicesOfStack, withNetworkTargets } from "./history.ts";
+import { jobNames } from "./jobs.ts";
 import { type ReleaseRecord, type SavedService, savedSpec } from "./records.ts";
 import {
+  hasData,
   imageIdentity,
   isSameServiceSpec,
   restoredSpec,
-  returningMounts,
+  returningData,
   withoutJobWaits,
-  withStayingNeighbours,
 } from "./restored-spec.ts";
 
 export interface RollbackSteps extends RollbackEffects {
@@ -41,40 +40,20 @@ export interface RollbackSteps extends RollbackEffects {
 }
 
 const UNCHANGED = "it is unchanged";
+const KEEPS_CONNECTIONS = "it keeps the networks, policy, ports or domains that fit the services that stay";
 
 const imageOf = (spec: ServiceSpec | undefined): string => containerOf(spec?.task)?.image ?? "";
 const repositoryIn = (spec: ServiceSpec): string => repositoryOf(parseReference(imageOf(spec)));
 
-/** A migration that could not become a job is a service that others wait for, and that runs once. */
-function jobNames(control: ControlApi, services: readonly Service[], releases: readonly ReleaseRecord[]): Set<string> {
-  // A rollback removes the waits from the present specs.
-  const saved = releases.flatMap((release) => release.services ?? []).map(savedSpec);
-  const awaited = new Set([...services.map(({ spec }) => spec), ...saved].flatMap(prerequisitesOf));
-  const runsOnce = ({ id, spec }: Service) =>
-    (spec?.task?.restart?.condition === RestartPolicy_RestartCondition.NONE &&
-      !containerOf(spec.task)?.healthcheck &&
-      !spec.endpoint?.ports.length) ||
-    control.tasks().some((task) => task.serviceId === id && (task.oneShot || isFinishedScript(task)));
-  return new Set(services.filter((it) => isJob(it) || (awaited.has(nameOf(it)) && runsOnce(it))).map(nameOf));
-}
-
-/** After a rollback, the jobs still have the specs of the deploy that it has undone. Only scheduled ones may run unasked. */
-export function withdrawnJobs(control: ControlApi, stack: string, releases: readonly ReleaseRecord[]): string[] {
-  if (!releases.at(-1)?.restores) return [];
-  const services = servicesOfStack(control, stack);
-  const jobs = jobNames(control, services, releases);
-  return services.flatMap((service) => (jobs.has(nameOf(service)) && !scheduleOf(service.spec) ? nameOf(service) : []));
-}
-
 /**
- * Whether the image of a pinned service is the application's, given the stack's specs at the time. A backup job, or a job
+ * Whether the image of a service with data is the application's, given the stack's specs at the time. A backup job, or a job
  * that waits for the service, is no evidence: it may use a database's image for its client programs.
  */
-function isApplicationImage(own: ServiceSpec, stack: readonly ServiceSpec[], pinned: ReadonlySet<string>): boolean {
+function isApplicationImage(own: ServiceSpec, stack: readonly ServiceSpec[], stateful: ReadonlySet<string>): boolean {
   const isEvidence = (spec: ServiceSpec) => {
     if (isBuildTag(imageOf(spec)) && labelValue(spec.annotations?.labels, "skein.image.source") === "swarm")
       return true;
-    if (!isJob({ spec })) return !pinned.has(nameOf({ spec }));
+    if (!isJob({ spec })) return !stateful.has(nameOf({ spec }));
     const isClient = prerequisitesOf(spec).includes(nameOf({ spec: own }));
     return !isClient && !scheduleOf(spec) && accessOf(spec.annotations) === "none";
   };
@@ -122,7 +101,7 @@ function warningsFor(service: Service, spec: ServiceSpec, staying: readonly Serv
   const replaced = addedReferences(service.spec, spec).filter(({ kind }) => kind === "secret");
   const split = staying.flatMap((other) =>
     replaced
-      .filter(({ id }) => stays(other) && referencesIn(other.spec).some((reference) => reference.id === id))
+      .filter(({ id }) => hasData(other) && referencesIn(other.spec).some((reference) => reference.id === id))
       .map(({ name }) => `${nameOf(other)} keeps the present secret ${name}, and may refuse the earlier one`),
   );
   return [...split, ...(service.stopped && !isStarted ? ["it stays stopped until skein compose start"] : [])];
@@ -145,7 +124,7 @@ export function rollbackSteps(
   const savedSpecs = [...saved.values()].map(savedSpec);
   const presentSpecs = services.flatMap(({ spec }) => spec ?? []);
   const jobs = jobNames(control, services, [target, ...later]);
-  const pinned = new Set(services.filter(stays).map(nameOf));
+  const stateful = new Set(services.filter(hasData).map(nameOf));
 
   const releaseSpec = (entry: SavedService) =>
     withNetworkTargets(savedSpec(entry), (network) => control.named("network", network)?.id);
@@ -180,13 +159,13 @@ export function rollbackSteps(
     else {
       const old = releaseSpec(entry);
       const spec = withoutJobWaits(restoredSpec(service, present, old), jobs);
-      const mounts = returningMounts(present, old);
+      const mounts = returningData(present, old);
       const isApplication = () =>
-        isApplicationImage(old, savedSpecs, pinned) && isApplicationImage(present, presentSpecs, pinned);
+        isApplicationImage(old, savedSpecs, stateful) && isApplicationImage(present, presentSpecs, stateful);
       if (isSameServiceSpec(spec, isHeld(service) ? present : withoutJobWaits(present, jobs))) keep(UNCHANGED, false);
       else if (!isChosen(name))
         kept.push({ name, reason: excluded.includes(name) ? "it is excluded" : "it is not named", isLeftOut: true });
-      else if (!pinned.has(name) || named.includes(name) || (isApplication() && mounts.length === 0))
+      else if (named.includes(name) || (mounts.length === 0 && (!stateful.has(name) || isApplication())))
         restored.push({ service, present, spec });
       else {
         const changes = [
@@ -218,14 +197,19 @@ export function rollbackSteps(
 
   const started = [...new Set(stops.map(({ name }) => name))];
   const staying = services.filter((it) => !jobs.has(nameOf(it)) && !restored.some(({ service }) => service === it));
-  const neighbours = staying.flatMap((service) => {
-    const entry = saved.get(nameOf(service));
-    return entry && service.spec ? { saved: releaseSpec(entry), present: service.spec } : [];
+  const missing = [...saved.keys()].filter((name) => !services.some((service) => nameOf(service) === name));
+  const neighbours = [...staying.map(nameOf), ...missing].flatMap((name): Neighbour | [] => {
+    const entry = saved.get(name);
+    if (entry && isJob({ spec: savedSpec(entry) })) return [];
+    return { saved: entry && releaseSpec(entry), present: control.named("service", name)?.spec };
   });
   const updates = restored.flatMap(({ service, present, spec: alone }) => {
-    const spec = withStayingNeighbours(alone, present, neighbours);
+    const spec = connectedSpec(alone, present, neighbours);
     const warnings = warningsFor(service, spec, staying, started.includes(nameOf(service)));
-    return isSameServiceSpec(spec, present) ? [] : { service, spec, warnings };
+    if (!isSameServiceSpec(spec, alone)) warnings.push(KEEPS_CONNECTIONS);
+    if (!isSameServiceSpec(spec, present)) return { service, spec, warnings };
+    kept.push({ name: nameOf(service), reason: KEEPS_CONNECTIONS });
+    return [];
   });
   const contents = updates.flatMap(({ service, spec }) => addedReferences(spec, service.spec));
   return {
@@ -236,7 +220,7 @@ export function rollbackSteps(
     started,
     cancelled,
     unrestored,
-    missing: [...saved.keys()].filter((name) => !services.some((service) => nameOf(service) === name)),
+    missing,
     contents: [...new Map(contents.map(({ id, kind, name }) => [id, { kind, name }])).values()],
     jobsSince: services.flatMap((service) => {
       const run = latestRunNumber(service, control.tasks());

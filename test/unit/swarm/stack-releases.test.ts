@@ -35,6 +35,7 @@ interface Definition {
   readonly runsOnce?: boolean;
   readonly volume?: string;
   readonly path?: string;
+  readonly mounts?: readonly object[];
   readonly port?: number;
   readonly env?: string;
   readonly usesSecret?: boolean;
@@ -68,7 +69,7 @@ function specOf(key: string, definition: Definition, secretId: string) {
       ContainerSpec: {
         Image: image,
         Env: env ? [env] : [],
-        Mounts: volume ? [{ Type: "volume", Source: volume, Target: path }] : [],
+        Mounts: volume ? [{ Type: "volume", Source: volume, Target: path }] : (definition.mounts ?? []),
         Secrets: usesSecret ? [{ SecretID: secretId, SecretName: "shop_key", File: { Name: "key" } }] : [],
       },
     },
@@ -385,6 +386,95 @@ test("a restored service still reaches the database that has moved to another ne
   assert.deepEqual((await world.preview({ release: 1 })).services, []);
   await world.rollBack({ release: 1, services: ["web", "db"] });
   assert.deepEqual([networks("web"), networks("db")], [["default"], ["default"]]);
+});
+
+test("a database on a host's directory must be named, and an application keeps its directory", async (t) => {
+  const world = await swarm(t);
+  const bind = (Source: string, Target: string) => ({ Type: "bind", Source, Target });
+  const proxy = (version: number) => ({ image: `traefik:${version}`, mounts: [bind("/var/run/docker.sock", "/s")] });
+  await world.release({
+    db: { image: "postgres:17", mounts: [bind("/srv/17", "/data")] },
+    web: { image: "app:1" },
+    worker: { image: "app:1" },
+    proxy: proxy(1),
+  });
+  await world.release({
+    db: { image: "postgres:18", mounts: [bind("/srv/18", "/data")] },
+    web: { image: "app:2", mounts: [bind("/srv/uploads", "/uploads")] },
+    worker: { image: "app:2" },
+    proxy: proxy(2),
+  });
+  assert.deepEqual((await world.preview()).undecided, [{ name: "shop_db", changes: ["the image postgres:17"] }]);
+  await world.rollBack({ excluded: ["db"] });
+  assert.partialDeepStrictEqual(containerOf(world.named("web").spec as never), {
+    image: "app:1",
+    mounts: [{ source: "/srv/uploads" }],
+  });
+  assert.deepEqual(world.images("proxy"), ["traefik:1"]);
+});
+
+test("a pinned application gets back the configuration and the tmpfs that its code needs", async (t) => {
+  const world = await swarm(t);
+  const volume = { Type: "volume", Source: "data", Target: "/data" };
+  const others = [
+    { Type: "bind", Source: "/srv/conf", Target: "/conf", ReadOnly: true },
+    { Type: "tmpfs", Target: "/tmp" },
+  ];
+  await world.release({ app: { image: "app:1", mounts: [volume, ...others] }, worker: { image: "app:1" } });
+  await world.release({ app: { image: "app:2", mounts: [volume] }, worker: { image: "app:2" } });
+  await world.rollBack();
+  assert.deepEqual(
+    containerOf(world.named("app").spec as never).mounts.map(({ target }) => target),
+    ["/data", "/conf", "/tmp"],
+  );
+});
+
+test("past an added, removed or renamed service, a site keeps its entry points, networks and policy", async (t) => {
+  const world = await swarm(t);
+  await world.control.createNetwork(proxyNetworkSpec(undefined));
+  for (const name of ["own", "edge"])
+    await world.control.createNetwork(create(NetworkSpecSchema, { annotations: { name } }));
+  const site = { port: 80, networks: ["own", "skein-https"], labels: { "skein.https.3000.domains": "shop.test" } };
+  const api = (version: number, caller: string, ...networks: string[]) => ({
+    image: `api:${version}`,
+    networks,
+    labels: { "skein.policy.3000.from": caller },
+  });
+  await world.release({
+    proxy: { image: "nginx:1", ...site },
+    web: { image: "app:1", networks: ["own"] },
+    api: api(1, "proxy", "own"),
+  });
+  const second = {
+    gate: { image: "gate:1", networks: ["edge"] },
+    web: { image: "app:2", ...site },
+    api: api(2, "gate", "own", "edge"),
+  };
+  await world.release(second, "", [], ["shop_proxy"]);
+  const connections = () =>
+    ["web", "api"].map((key) => {
+      const { annotations, endpoint, task } = world.named(key).spec ?? assert.fail();
+      return [annotations?.labels, endpoint?.ports, task?.networks.map(({ target }) => target).sort()];
+    });
+  const before = connections();
+  await world.rollBack({ release: 1 });
+  const images = ["web", "api"].map((key) => containerOf(world.named(key).spec as never).image);
+  assert.deepEqual([images, connections()], [["app:1", "api:1"], before]);
+});
+
+test("a port that was opened goes with its release, although that has added a service", async (t) => {
+  const world = await swarm(t);
+  await world.release({ web: { image: "app:1" } });
+  await world.release({ web: { image: "app:2", port: 80 }, cache: { image: "redis:7" } });
+  await world.rollBack();
+  assert.deepEqual(world.named("web").spec?.endpoint?.ports, []);
+});
+
+test("repeating a rollback that has failed is no success", async (t) => {
+  const world = await swarm(t);
+  for (const image of ["app:broken", "app:2"]) await world.release({ web: { image } });
+  await world.rollBack({ release: 1 });
+  await assert.rejects(world.preview({ release: 1 }), /shop_web failed after the rollback to 1/);
 });
 
 test("a deploy that replaces the only service keeps the history", async (t) => {
