@@ -5,10 +5,10 @@ import { test } from "node:test";
 import { expectedFailures } from "./expected-failures.ts";
 import { checkScenario, scenarioOf } from "./explore.ts";
 import { invariants } from "./invariants/index.ts";
-import { regressions } from "./regressions.ts";
+import { regressions } from "./regressions/index.ts";
 import { simulate } from "./simulate.ts";
 
-for (const [name, scenario] of Object.entries(regressions)) test(name, () => checkScenario(scenario));
+for (const [name, scenario] of regressions) test(name, () => checkScenario(scenario));
 
 for (const { name, invariant, message, scenario } of expectedFailures) {
   test(`known fault: ${name}`, async () => {

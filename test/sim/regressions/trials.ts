@@ -1,0 +1,312 @@
+/** Regressions of a rollout's trial, batch and kept versions. */
+import type { Scenario } from "../scenario/types.ts";
+
+export const trials: Record<string, Scenario> = {
+  "the proof of a rebuilt image waits for the node's report after an election": {
+    seed: 48,
+    stack: {
+      a: { mount: "volume", stay: true, replicas: 3, constraint: "node.role==manager", image: "pulled on a manager" },
+    },
+    steps: [{ do: "rebuild and deploy", service: "a", wait: 4 }, { fault: "leader change" }],
+  },
+  "a task that is being stopped proves no version": {
+    seed: 851025,
+    stack: {
+      a: {
+        replicas: 3,
+        program: "quick one-shot",
+        healthCheck: true,
+        mount: "volume",
+        startFirst: true,
+        failureRatio: 0.5,
+        onFailure: "rollback",
+        maxConcurrent: 1,
+        serves: "clients and peers",
+        secret: true,
+      },
+      b: {
+        mount: "directory of one node",
+        startFirst: true,
+        monitor: 1,
+        failureRatio: 0.5,
+        rollback: { failureRatio: 0.25, onFailure: "continue" },
+        restart: "none",
+        window: 12,
+        network: true,
+        serves: "clients",
+        stay: true,
+      },
+      c: {
+        mode: "global job",
+        image: "built on a manager",
+        healthCheck: true,
+        window: 12,
+        maxConcurrent: 2,
+        network: true,
+        serves: "clients",
+      },
+    },
+    steps: [
+      { do: "drain", host: "w1" },
+      { do: "activate", host: "w1" },
+      { do: "rebalance" },
+      { do: "edit all and deploy", wait: 0 },
+      { do: "drain", host: "w1" },
+      { do: "activate", host: "w1" },
+      { do: "rebalance" },
+      { do: "scale", service: "c", replicas: 0 },
+      { do: "prune", host: "w1" },
+      { do: "deploy" },
+      { fault: "power loss", host: "m2", seconds: 45, wait: 4 },
+      { fault: "daemon restart", host: "w1", seconds: 10 },
+      { fault: "leader change", wait: 0 },
+      { do: "release", service: "a", wait: 1 },
+      { fault: "partition", host: "m2", seconds: 4 },
+      {
+        do: "edit and deploy",
+        service: "b",
+        change: { program: "slow one-shot", startFirst: false, constraint: "node.labels.zone==east" },
+        wait: 1,
+      },
+      { do: "unpin", service: "a" },
+      { do: "keep pruning", host: "m2", wait: 4 },
+      { do: "rebuild and update --image", service: "a", wait: 0.05 },
+    ],
+  },
+  "a slot that waits for its data leaves the first batch": {
+    seed: 884242,
+    stack: {
+      a: { mount: "shared volume", stay: true, replicas: 3, constraint: "node.labels.zone==east", image: "public" },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { constraint: "node.hostname==w1" }, wait: 4 },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.role==manager" }, wait: 15 },
+      { fault: "partition", host: "a", seconds: 10, wait: 0.05 },
+      { do: "move", service: "a", wait: 4 },
+      { do: "activate", host: "w1", wait: 4 },
+    ],
+  },
+  "an earlier unproven release holds the batch while its slot waits for room": {
+    seed: 889272,
+    stack: { a: { mode: "global", replicas: 1, mount: "tmpfs", reserve: "cpu", onFailure: "rollback" } },
+    steps: [
+      { do: "deploy the first file" },
+      { fault: "leader change", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { reserve: "memory", port: "host" }, wait: 40 },
+      { do: "edit and deploy", service: "a", change: { reserve: "cpu", port: "host" }, wait: 40 },
+      { do: "edit all and deploy", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { reserve: "cpu", port: "ingress", platform: "arm64" }, wait: 40 },
+      { do: "edit all and deploy" },
+    ],
+  },
+  "releasing a slot from its data waits for no proof": {
+    seed: 890770,
+    stack: {
+      a: { mount: "directory", stay: true, replicas: 3 },
+      b: { mount: "directory", stay: true, constraint: "node.hostname!=m1", onFailure: "rollback" },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { constraint: "node.hostname!=m1" }, wait: 4 },
+      { do: "release", service: "a", wait: 1 },
+      { do: "rejoin", host: "w1", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.role==manager", stay: false }, wait: 40 },
+      { do: "release", service: "a" },
+      { do: "move", service: "a", wait: 4 },
+    ],
+  },
+  "a release that exits with 0 before it is healthy has not begun": {
+    seed: 5200040,
+    stack: {
+      a: { replicas: 3, program: "server", healthCheck: true, mount: "nfs", failureRatio: 0.5 },
+      b: {
+        program: "cannot start",
+        healthCheck: true,
+        mount: "volume per slot",
+        stay: false,
+        onFailure: "continue",
+        reserve: "gpu",
+        after: true,
+        label: "skein.balance=local",
+      },
+    },
+    steps: [
+      { fault: "partition", host: "a", seconds: 20, wait: 1 },
+      { fault: "partition", host: "a", seconds: 4, wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { program: "slow one-shot" }, wait: 15 },
+      { fault: "leader change", wait: 0 },
+      { fault: "partition", host: "a", seconds: 4 },
+      { do: "edit and deploy", service: "a", change: { program: "slow one-shot" }, wait: 40 },
+    ],
+  },
+  "a retry of the batch waits for another broken slot's turn": {
+    seed: 6000057,
+    stack: { a: { replicas: 4, healthCheck: true, attempts: 1, port: "host", network: true, serves: "clients" } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 0 },
+      { do: "edit and deploy", service: "a", change: {} },
+      { do: "deploy" },
+      { do: "rollback", service: "a" },
+    ],
+  },
+  "a slot whose failed successor was deleted leaves the batch when it is removed": {
+    seed: 6001686,
+    stack: {
+      a: {
+        replicas: 4,
+        healthCheck: true,
+        mount: "volume",
+        stay: false,
+        startFirst: true,
+        rollback: { parallelism: 1 },
+      },
+    },
+    historyLimit: 0,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "never healthy" }, wait: 40 },
+      { do: "scale", service: "a", replicas: 1 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mistyped: false }, wait: 40 },
+      { do: "rollback", service: "a" },
+    ],
+  },
+  "a slot that is not restarted gets a turn outside the batch": {
+    seed: 6002847,
+    stack: { a: { replicas: 3, startFirst: true, restart: "none" } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "server" }, wait: 0.5 },
+      { outside: "the old versions stop working", service: "a", how: "exits", wait: 0.5 },
+    ],
+  },
+  "a global service has no broken slot on an excluded node": {
+    seed: 6003978,
+    stack: { a: { mode: "global", replicas: 2 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { constraint: "node.role==manager" }, wait: 40 },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.role==manager" }, wait: 40 },
+    ],
+  },
+  "a broken slot's failure counts if a restart gave it the new version": {
+    seed: 8004027,
+    stack: { a: { replicas: 4, healthCheck: true, mount: "volume", stay: false, monitor: 1 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "crashes while starting" }, wait: 30 },
+      { outside: "the new version starts to work", service: "a", wait: 4 },
+      { outside: "the old versions stop working", service: "a", how: "exits", wait: 4 },
+      { fault: "power loss", host: "a", seconds: 10, wait: 2 },
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "works on one node" }, wait: 2 },
+    ],
+  },
+  "a slot that restarts its kept version is not broken for the next rollout": {
+    seed: 9200219,
+    stack: { a: { replicas: 4, healthCheck: true, monitor: 1 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "server" }, wait: 2 },
+      { outside: "the old versions stop working", service: "a", how: "exits", wait: 4 },
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "cannot start" }, wait: 2 },
+    ],
+  },
+  "a broken replica's failure does not count while working ones wait for the prerequisite": {
+    seed: 1,
+    stack: { a: {}, b: { replicas: 3, restart: "none", after: true } },
+    steps: [
+      { fault: "container crash", host: "b" },
+      { do: "edit and deploy", service: "b", change: { program: "crashes while starting" }, wait: 6 },
+      { outside: "a dependency is down", service: "a", seconds: 10 },
+    ],
+  },
+  "an earlier version that restarts at once on another node does not start on the new version's data": {
+    seed: 1,
+    stack: {
+      a: {
+        replicas: 2,
+        healthCheck: true,
+        mount: "volume",
+        stay: false,
+        restartDelay: 0,
+        constraint: "node.role==manager",
+      },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 10 },
+      { do: "pause", host: "m1", wait: 1 },
+      { outside: "the old versions stop working", service: "a", how: "exits", wait: 1 },
+    ],
+  },
+  "the retry of a batch waits for the delay after a broken slot's turn": {
+    seed: 449125538,
+    stack: { a: { mode: "global", delay: 3, monitor: 20, restart: "none" } },
+    historyLimit: 0,
+    steps: [
+      { do: "rollback", service: "a" },
+      { do: "edit and deploy", service: "a", change: { program: "server", healthCheck: true }, wait: 1 },
+      { do: "drain", host: "m1" },
+      { do: "activate", host: "m1" },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 40 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 40 },
+    ],
+  },
+  "a pinned task of an earlier version waits for its drained node": {
+    seed: 228223296,
+    stack: { a: { replicas: 4, download: 6, mount: "volume", stay: true, maxPerNode: 1 } },
+    steps: [
+      { do: "deploy the first file" },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" } },
+      { do: "drain", host: "a" },
+    ],
+  },
+  "a released slot does not start its earlier version on the new version's data": {
+    seed: 1,
+    stack: {
+      a: {
+        replicas: 2,
+        healthCheck: true,
+        mount: "volume",
+        stay: true,
+        restartDelay: 0,
+        constraint: "node.role==manager",
+      },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 10 },
+      { do: "pause", host: "m1", wait: 1 },
+      { outside: "the old versions stop working", service: "a", how: "exits", wait: 3 },
+      { do: "release", service: "a", slot: 1, wait: 5 },
+    ],
+  },
+  "an exit while the update waits for its prerequisite is no failure of the batch": {
+    seed: 228112525,
+    stack: { a: {}, b: {}, c: { replicas: 4, restartDelay: 2, after: true } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: {} },
+      { fault: "power loss", host: "m2", seconds: 1 },
+      { fault: "late timers", host: "m1", seconds: 1 },
+      { fault: "power loss", host: "m2", seconds: 1, wait: 4 },
+      { outside: "a node is sick", service: "c", host: "m2", wait: 0 },
+      { do: "edit and deploy", service: "c", change: { program: "crashes while starting" }, wait: 0 },
+      { do: "edit and deploy", service: "c", change: {} },
+      { do: "deploy" },
+      { do: "rollback", service: "c" },
+    ],
+  },
+  "a slot whose last task only has an older image is not taken for broken": {
+    seed: 228118134,
+    stack: { a: { replicas: 3, mount: "volume", stay: false, startFirst: true, rollback: { parallelism: 1 } } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes later" }, wait: 4 },
+      { do: "deploy", wait: 0 },
+      { do: "edit and deploy", service: "a", change: { program: "works on one node" }, wait: 40 },
+      { do: "rebuild and deploy", service: "a" },
+    ],
+  },
+  "a slot does not keep its version after a deploy has changed the published address": {
+    seed: 228119876,
+    stack: { a: { replicas: 4 } },
+    steps: [
+      {
+        do: "edit and deploy",
+        service: "a",
+        change: { program: "quick one-shot", label: "skein.publish.address=127.0.0.1" },
+      },
+      { do: "drain", host: "a" },
+    ],
+  },
+};
