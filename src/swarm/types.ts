@@ -322,7 +322,10 @@ export interface ControlApi {
    * has only half-closed its connection still expects a response.
    */
   catchUp(signal: AbortSignal, client?: AbortSignal): Promise<void>;
-  /** Like `catchUp`, but first waits for a leader. Only then do the nodes' states say which are connected. */
+  /**
+   * Like `catchUp`, but first waits for a leader, and for the task statuses that it has yet to store. Only then do the
+   * nodes' states say which are connected, and their tasks' states which have crashed.
+   */
   catchUpWithLeader(signal: AbortSignal): Promise<void>;
   cluster(): Cluster;
   updateCluster(

@@ -1,5 +1,11 @@
 /** /skein/v1: the progress of a drain, and rebalancing. */
-import { drainView, rebalanceProgress, rebalanceView, type MoveProgress } from "../../swarm/status/move-status.ts";
+import {
+  drainView,
+  rebalanceProgress,
+  rebalanceView,
+  type MoveProgress,
+  type MoveView,
+} from "../../swarm/status/move-status.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findNode, type SwarmApi, swarmRoute } from "./lookup.ts";
@@ -7,12 +13,19 @@ import type { ControlApi } from "../../swarm/types.ts";
 
 /**
  * Computes a progress view, and confirms with the leader before it reports a task as moved. During a leader election
- * nodes cannot report, so a task that has crashed would still appear to be running.
+ * nodes cannot report, and a slow store delays their reports, so a task that has crashed would still appear to be running.
  */
 async function confirmed<T extends MoveProgress>(api: SwarmApi, signal: AbortSignal, view: (control: ControlApi) => T) {
   const control = controlOf(api);
-  if (view(control).moves.some(({ state }) => state === "moved")) await control.catchUpWithLeader(signal);
-  return view(control);
+  const before = view(control);
+  const moved = new Set(before.moves.filter(({ state }) => state === "moved").map(({ task }) => task));
+  if (moved.size === 0) return before;
+  await control.catchUpWithLeader(signal);
+  const after = view(control);
+  const isUnconfirmed = ({ state, task }: MoveView) => state === "moved" && !moved.has(task);
+  if (!after.moves.some(isUnconfirmed)) return after;
+  const moves = after.moves.map((move) => (isUnconfirmed(move) ? { ...move, state: "starting", detail: "" } : move));
+  return { ...after, moves, finished: false, outcome: "waiting" };
 }
 
 export function moveRoutes(api: SwarmApi): ApiRoute[] {

@@ -106,6 +106,7 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     clock,
     logs,
     allocated: () => allocator.state,
+    awaitTaskReports: () => dispatcher.awaitTaskReports(),
     connect: (id) => tunnels.call(id),
     authorities: { reachable: async () => false, crossSign: () => Promise.reject(new Error("no external CA")) },
     underFreshKey: (work) => work(),

@@ -337,4 +337,12 @@ export const drains: Record<string, Scenario> = {
       { fault: "partition", host: "w1", seconds: 4 },
     ],
   },
+  "a drain does not report a task as moved while the report of its crash waits for the store": {
+    seed: 40,
+    stack: { a: { replicas: 3, program: "crashes while starting" } },
+    steps: [
+      { fault: "slow store", seconds: 45, wait: 1 },
+      { do: "drain", host: "m2" },
+    ],
+  },
 };

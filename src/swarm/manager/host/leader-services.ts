@@ -121,6 +121,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     clock,
     authorities,
     allocated: () => controlLoops.allocator.state,
+    awaitTaskReports: () => dispatcher.awaitTaskReports(),
     logs: broker,
     connect: (id) => tunnels.call(id),
     checkManagers: (except) => membership.checkManagers(except),

@@ -17,6 +17,7 @@ import { resultUnavailable } from "./errors.ts";
 
 type Writes = Pick<
   ControlApi,
+  | "catchUpWithLeader"
   | "updateCluster"
   | "setWireguardByDefault"
   | "updateNode"
@@ -60,6 +61,7 @@ function specOf<C extends SpecCase>(request: WriteRequest, kind: C): SpecOf<C> {
 
 /** The leader's handler for each call. The id of the resulting object goes into the response. */
 const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => Promise<unknown>> = {
+  catchUpWithLeader: (control) => control.catchUpWithLeader(new AbortController().signal),
   updateCluster: (control, request) => {
     const [worker = false, manager = false, unlockKey = false] = request.flags;
     return control.updateCluster(request.version, specOf(request, "cluster"), { worker, manager, unlockKey });
@@ -146,6 +148,9 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
     await request(method, { id });
   };
   return {
+    catchUpWithLeader: async () => {
+      await request("catchUpWithLeader");
+    },
     updateCluster: async (version, value, { worker, manager, unlockKey }) => {
       const flags = [worker, manager, unlockKey];
       await request("updateCluster", { version, flags, spec: { case: "cluster", value } });

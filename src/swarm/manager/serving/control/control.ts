@@ -91,6 +91,8 @@ interface ControlOptions {
   readonly logs: LogBroker;
   readonly connect: (nodeId: string) => Promise<Duplex>;
   readonly authorities: ExternalCaSource;
+  /** Resolves when the store has the task statuses that the nodes have now. */
+  readonly awaitTaskReports?: () => Promise<void>;
   /** The managers, other than this node, whose etcd works right now. */
   readonly checkManagers?: (except: string) => Promise<ReadonlySet<string>>;
   /**
@@ -109,7 +111,7 @@ export function createControl(options: ControlOptions): ControlApi {
   return {
     cluster: () => current("cluster", clusterId),
     catchUp: () => Promise.resolve(),
-    catchUpWithLeader: async () => {},
+    catchUpWithLeader: async () => options.awaitTaskReports?.(),
     isLeader: () => true,
     warnings: () => [],
     draft() {

@@ -195,6 +195,10 @@ export class Dispatcher {
   }
 
   /** Disconnects all nodes, so that they switch to another manager or reconnect soon. */
+  awaitTaskReports(): Promise<void> {
+    return this.#statuses.caughtUp();
+  }
+
   close(): void {
     this.#stopWatching();
     this.#closing.abort(new GrpcError(status.ABORTED, "node must disconnect"));

@@ -11,9 +11,10 @@ import {
   type TaskStatus,
   TaskStatusSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
+import { orAbort } from "../../../../base/async.ts";
 import { pushAll } from "../../../../base/collections/list.ts";
 import type { Logger } from "../../../../base/log.ts";
-import type { Clock } from "../../../../base/time/clock.ts";
+import { type Clock, sleep } from "../../../../base/time/clock.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { recordTaskStatus } from "../../deciding/data/index.ts";
@@ -22,6 +23,8 @@ import { withWireguardTimes } from "../../deciding/overlay/wireguard.ts";
 
 /** Reports are debounced for this long, so that many share a commit. */
 const HOLD_MS = 1;
+/** How long a node may take to send its next reports, once it is told that the previous ones are stored. */
+const NEXT_REPORT_MS = 100;
 
 interface NodeReport {
   state: NodeStatus_State;
@@ -85,8 +88,12 @@ class Reports<T> {
 export class StatusWriter {
   readonly #nodes: Reports<NodeReport>;
   readonly #tasks: Reports<TaskStatus>;
+  readonly #clock: Clock;
+  readonly #closed = new AbortController();
+  #lastTaskReport = Promise.resolve();
 
   constructor(store: ObjectStore, managerId: string, clock: Clock, log: Logger) {
+    this.#clock = clock;
     // Node reports have their own queue: agents time out within seconds, and must not wait behind thousands of task
     // reports.
     this.#nodes = new Reports("node status update", clock, log, (reports) => {
@@ -119,6 +126,7 @@ export class StatusWriter {
   close(): void {
     this.#nodes.close();
     this.#tasks.close();
+    this.#closed.abort();
   }
 
   /** Resolves when the node's status is in the store. */
@@ -128,7 +136,19 @@ export class StatusWriter {
 
   /** Resolves when the task's status has been written or discarded as stale. */
   task(taskId: string, status: TaskStatus): Promise<void> {
-    return this.#tasks.add(taskId, status);
+    this.#lastTaskReport = this.#tasks.add(taskId, status);
+    return this.#lastTaskReport;
+  }
+
+  /**
+   * Resolves when the task statuses that connected nodes have by now are in the store, and rejects on `close`. A node
+   * makes one call at a time, so that takes two rounds.
+   */
+  async caughtUp(): Promise<void> {
+    const { signal } = this.#closed;
+    await orAbort(this.#lastTaskReport, signal);
+    await sleep(this.#clock, NEXT_REPORT_MS, signal);
+    await orAbort(this.#lastTaskReport, signal);
   }
 }
 
