@@ -309,4 +309,24 @@ export const trials: Record<string, Scenario> = {
       { do: "drain", host: "a" },
     ],
   },
+  "a deploy's retry of the batch does not replace a task that ends only later": {
+    seed: 5300290,
+    stack: {
+      a: { replicas: 2, onFailure: "rollback", rollback: { monitor: 1 } },
+      b: { replicas: 4, healthCheck: true, startFirst: true, monitor: 20, restart: "none" },
+    },
+    secondWorker: true,
+    fastClock: "m2",
+    historyLimit: 1,
+    steps: [
+      { do: "rebuild and update --image", service: "b" },
+      {
+        do: "edit and deploy",
+        service: "a",
+        change: { program: "server", healthCheck: true, startFirst: false },
+        wait: 1,
+      },
+      { do: "drain", host: "m1" },
+    ],
+  },
 };

@@ -24,6 +24,7 @@ import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./orchestrator/fetc
 import { type OrchestratorInputs, storedInputs } from "./orchestrator/inputs.ts";
 import { jobSteps } from "./orchestrator/jobs.ts";
 import { readSlot } from "./orchestrator/slots/read-slot.ts";
+import { withBatchRetried } from "./orchestrator/rollouts/batch.ts";
 import { readSlots } from "./orchestrator/slots/scaling.ts";
 import { isOccupied } from "./orchestrator/slots/slot.ts";
 import { slotSteps } from "./orchestrator/slots/steps.ts";
@@ -205,7 +206,7 @@ function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set(
   const { service, view } = world;
   const tasks = view.tasksOfService(service.id);
   const stopOf = (task: Task) => (evicted.has(task) ? requestedStop(task, "eviction") : ownStop(task, world));
-  const slots = (isJob(service) ? [] : readSlots(world)).map((slot) =>
+  const slots = (isJob(service) ? [] : withBatchRetried(readSlots(world), world)).map((slot) =>
     isOccupied(slot) && evicted.has(slot.current) ? readSlot(slotHistory(slot.place, slot.tasks), world, stopOf) : slot,
   );
   const steps = isJob(service) ? jobSteps(world) : slots.flatMap((slot) => slotSteps(slot, undefined, world));

@@ -14,7 +14,7 @@ import { isOccupied, type Slot } from "./slots/slot.ts";
 import { UpdateRun } from "./updates/update-run.ts";
 import { isUpdatePaused, type ServiceEdit } from "./updates/update-status.ts";
 import { judgeJob } from "../jobs/plan.ts";
-import { isInBatch, isWorking, slotsAwaitingTrial } from "./rollouts/batch.ts";
+import { isInBatch, isWorking, slotsAwaitingTrial, withBatchRetried } from "./rollouts/batch.ts";
 import { isOnTrial } from "./rollouts/record.ts";
 import { observeTrial } from "./rollouts/trial.ts";
 import type { SlotStep } from "./slots/steps.ts";
@@ -39,10 +39,11 @@ export function planService(
   const { service, view, wall } = world;
   const actions = new Actions();
   rememberLostNodes(world);
-  const slots = isJob(service) ? [] : readSlots(world);
-  const { rollout, awaitsRunningTask } = observeTrial(slots, world);
+  const read = isJob(service) ? [] : readSlots(world);
+  const { rollout, awaitsRunningTask } = observeTrial(read, world);
   if (!isJob(service)) actions.setRollout(service, rollout);
-  const run = isJob(service) ? undefined : UpdateRun.of(previous, slots, world);
+  const run = isJob(service) ? undefined : UpdateRun.of(previous, read, world);
+  const slots = run ? withBatchRetried(read, world, (task) => run.hadEnded(task)) : read;
 
   // A pause, a rollback or a change to a job's run affects every slot. Store it first, and act on it in the next plan.
   actions.service = isJob(service) ? judgeJob(world) : run?.observe(slots, world);

@@ -63,10 +63,18 @@ export const isWorkingAndHeldBack = (slot: Slot, world: OrchestratorInputs): boo
 export const slotsAwaitingTrial = (slots: readonly Slot[], world: OrchestratorInputs): Slot[] =>
   isOnTrial(world) ? slots.filter((slot) => isWorkingAndOutdated(slot, world) && !isInBatch(slot, world)) : [];
 
-/** While working slots wait, each deploy gives another turn to the slots in the batch that are no longer restarted. */
-export function withBatchRetried(slots: Slot[], world: OrchestratorInputs): Slot[] {
+export const hasEnded = (task: Task): boolean => isOver(task) || !isDesiredRunning(task);
+
+/**
+ * While working slots wait, each deploy gives another turn to the slots in the batch that are no longer restarted.
+ * `hadEnded` says whether a task had ended by that deploy. One that ends later is a failure of the update.
+ */
+export function withBatchRetried(slots: Slot[], world: OrchestratorInputs, hadEnded = hasEnded): Slot[] {
   const isRetried = (slot: Slot) =>
-    slot.phase === "finished" && isInBatch(slot, world) && !isOfVersion(world.service, slot.last);
+    slot.phase === "finished" &&
+    isInBatch(slot, world) &&
+    !isOfVersion(world.service, slot.last) &&
+    hadEnded(slot.last);
   if (!slots.some(isRetried) || slotsAwaitingTrial(slots, world).length === 0) return slots;
   return slots.map((slot) => (isRetried(slot) ? { ...slot, update: "due" } : slot));
 }

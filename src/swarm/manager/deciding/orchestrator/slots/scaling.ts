@@ -4,7 +4,7 @@ import { precedingSlots, stays } from "../../data/planning.ts";
 import { stateOf } from "../../../common/tasks.ts";
 import { isOutdated, isUp } from "./causes.ts";
 import { getsNewTask } from "./eligibility.ts";
-import { isInBatch, isWorking, withBatchRetried } from "../rollouts/batch.ts";
+import { isInBatch, isWorking } from "../rollouts/batch.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { slotHistory } from "../tasks/next-task.ts";
 import { readSlot } from "./read-slot.ts";
@@ -44,11 +44,10 @@ export function readSlots(world: OrchestratorInputs): Slot[] {
   }
 
   const others = [...slots.values()].filter(({ key }) => !toFill.has(key));
-  const all = [
+  return [
     ...others.map((slot) => (slot.phase === "empty" ? removed(slot, slot.stops) : slot)),
     ...[...toFill].map((key) => slots.get(key) ?? readSlot(slotHistory(placeOf(key), []), world)),
   ];
-  return withBatchRetried(all, world);
 }
 
 function removed({ key, place, tasks }: SlotHistory, stops: readonly TaskStop[]): Slot {

@@ -28,6 +28,7 @@ import {
 import { rolledBack, skippedVersionWarnings } from "../rollouts/rollback-target.ts";
 import { maxOf } from "../../../../../base/collections/list.ts";
 import {
+  hasEnded,
   isInBatch,
   isStillUnplaced,
   isWorkingAndHeldBack,
@@ -76,6 +77,8 @@ export class UpdateRun {
    * The tasks that had failed before this deploy, and awaited their restart. Their cause may have been removed since.
    */
   readonly #earlierFailures: ReadonlySet<string>;
+  /** The tasks of the batch that had ended or been stopped when the run began. */
+  readonly #endedBefore: ReadonlySet<string>;
   readonly #begunAt: number;
 
   /** Continues `previous`, or begins a run. Undefined if the service is not being updated. */
@@ -106,7 +109,13 @@ export class UpdateRun {
     const restarted = slots.filter(({ phase, update }) => phase !== "finished" && update !== "failed");
     const failed = restarted.flatMap(({ tasks }) => tasks.filter(isOver));
     this.#earlierFailures = new Set(failed.map(({ id }) => id));
+    const batch = slots.filter((slot) => isInBatch(slot, world)).flatMap(({ tasks }) => tasks);
+    this.#endedBefore = new Set(batch.filter(hasEnded).map(({ id }) => id));
     this.#begunAt = world.now;
+  }
+
+  hadEnded({ id }: Task): boolean {
+    return this.#endedBefore.has(id);
   }
 
   /** `wasBroken` says that the slot did not work before, so that a failure may not be the release's fault. */
@@ -206,8 +215,8 @@ export class UpdateRun {
       const task = lastHolder(slot.tasks);
       if (!task || this.hasFailed(slot) || isOutdated(task, world) || this.#earlierFailures.has(task.id)) continue;
       // A task that is not restarted can pass no trial, even if a drain has stopped it.
-      const hasEnded = slot.phase === "finished" ? slot.update === "none" && isOver(task) : hasExitedByItself(task);
-      if (hasEnded) exits.set(slot.key, task);
+      const isFailure = slot.phase === "finished" ? slot.update === "none" && isOver(task) : hasExitedByItself(task);
+      if (isFailure) exits.set(slot.key, task);
     }
     return exits;
   }
