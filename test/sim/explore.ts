@@ -2,11 +2,9 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { flags } from "../support/flags.ts";
-import { expectedFailures } from "./expected-failures.ts";
 import { scenarios } from "./scenario/generate.ts";
 import type { Scenario } from "./scenario/types.ts";
 import { simulate } from "./simulate.ts";
-import type { Violation } from "./world.ts";
 
 const MAX_SHRINK_RUNS = 300;
 const LOG_LINES = 60;
@@ -15,14 +13,10 @@ const parameters = (seed: number) => ({ seed, numRuns: 1, unbiased: true });
 
 export const scenarioOf = (seed: number): Scenario => fc.sample(scenarios(seed), parameters(seed))[0] as Scenario;
 
-export const isUnexpected = ({ invariant, message }: Violation): boolean =>
-  !expectedFailures.some((known) => known.invariant === invariant && known.message.test(message));
-
 export async function shrink(seed: number, invariant: string): Promise<Scenario> {
   let runs = 0;
   const holds = async (scenario: Scenario) =>
-    ++runs > MAX_SHRINK_RUNS ||
-    !(await simulate(scenario)).violations.filter(isUnexpected).some((one) => one.invariant === invariant);
+    ++runs > MAX_SHRINK_RUNS || !(await simulate(scenario)).violations.some((one) => one.invariant === invariant);
   const { counterexample } = await fc.check(fc.asyncProperty(scenarios(seed), holds), {
     ...parameters(seed),
     skipEqualValues: true,
@@ -33,7 +27,7 @@ export async function shrink(seed: number, invariant: string): Promise<Scenario>
 export async function checkScenario(scenario: Scenario): Promise<void> {
   const { violations, log } = await simulate(scenario);
   if (flags.verbose) console.error(log.join("\n"));
-  const violation = violations.find(isUnexpected);
+  const [violation] = violations;
   if (!violation) return;
   const end = log.findIndex((line) => line.includes(`VIOLATION of ${violation.invariant}`)) + 1;
   const lines = [
@@ -46,7 +40,7 @@ export async function checkScenario(scenario: Scenario): Promise<void> {
 
 export async function checkSeed(seed: number): Promise<void> {
   const { violations, log } = await simulate(scenarioOf(seed));
-  const violation = violations.find(isUnexpected);
+  const [violation] = violations;
   if (violation) await checkScenario(await shrink(seed, violation.invariant));
   else if (flags.verbose) console.error(log.join("\n"));
   assert.equal(violation, undefined);

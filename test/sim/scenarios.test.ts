@@ -2,20 +2,12 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { globSync, readFileSync } from "node:fs";
 import { test } from "node:test";
-import { expectedFailures } from "./expected-failures.ts";
 import { checkScenario, scenarioOf } from "./explore.ts";
 import { invariants } from "./invariants/index.ts";
 import { regressions } from "./regressions/index.ts";
 import { simulate } from "./simulate.ts";
 
 for (const [name, scenario] of regressions) test(name, () => checkScenario(scenario));
-
-for (const { name, invariant, message, scenario } of expectedFailures) {
-  test(`known fault: ${name}`, async () => {
-    const { violations } = await simulate(scenario);
-    assert.match(violations.find((one) => one.invariant === invariant)?.message ?? "it is fixed", message);
-  });
-}
 
 test("a seed gives the same event log in a new process, whatever ran before it", async () => {
   const seeds = [1, 2, 3, 4, 5, 6, 7, 8];

@@ -4,7 +4,6 @@ import { type Invariant, isUp, stateOf, taskName } from "./observer.ts";
 
 /** How long after a fault a node may still be reconnecting. */
 const RECONNECT_MS = 10_000;
-const SLOW_COMMIT_MS = 1_000;
 
 export const reportedSuccessIsTrue: Invariant = (swarm, fail) =>
   void swarm.operator.reports.on(({ nodeId, plan, progress: { moves, drained }, startedAt }) => {
@@ -30,8 +29,7 @@ export const reportedSuccessIsTrue: Invariant = (swarm, fail) =>
         const serves = container.servingAt !== undefined && (container.exitCode !== 1 || isUnreported);
         return container.host === to && isOfSlot && (serves || hasFinished);
       });
-      const when = swarm.cluster.commitMs >= SLOW_COMMIT_MS ? ", while the store is slow" : "";
-      if (!works) fail(`${slot} is reported as moved to ${to}, where it has not worked${when}`);
+      if (!works) fail(`${slot} is reported as moved to ${to}, where it has not worked`);
     }
   });
 

@@ -91,10 +91,8 @@ export const everyStopHasACause: Invariant = (swarm, fail) => {
     const isDue = lastAttempt !== undefined && !isWanted(replaced) && differsFromSpec(lastAttempt, service);
     // A start-first successor has lost its node while the outdated task still serves, so the update begins the turn again.
     const isStillUpdated = swarm.neighboursOf(replaced).before.some((one) => isUp(one) && isUpdated(swarm, one));
-    const when =
-      !isSameVersion(replaced, service) && mayAwaitTrial(swarm, service) ? ", after a deploy during its trial" : "";
     if (neverRestarts(replaced) && !isReleased && !isDue && !isStillUpdated)
-      fail(`${taskName(replaced)} is replaced under the restart condition none${when}`);
+      fail(`${taskName(replaced)} is replaced under the restart condition none`);
     if (!mustStopAtOnce(swarm, replaced) && !isOnDrainedNode(swarm, replaced) && !isRebalanced(replaced))
       fail(`${taskName(replaced)} gets a successor without a cause`);
   });
