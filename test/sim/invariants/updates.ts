@@ -111,6 +111,15 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
   }, fail);
 };
 
+/** Whether the operator has resumed a rollback that paused after the task's end, with slots left to replace. */
+function isResumedAfter(swarm: Observer, task: Task, service: Service): boolean {
+  const pausedAt = swarm.services.lastBecame(service.id, (stored) => stored !== undefined && isPaused(stored));
+  if (pausedAt < swarm.timesOf(task).ended || !swarm.didSince(swarm.timesOf(task).ended, "rollback")) return false;
+  const resumedAt = swarm.services.lastBecame(service.id, (stored) => stored !== undefined && isRollingBack(stored));
+  const isLeft = (other: Task) => differsFromSpec(other, service) && swarm.timesOf(other).givenUp >= resumedAt;
+  return pausedAt < resumedAt && swarm.historyOf(service.id).some(isLeft);
+}
+
 const failuresHaveTheirAction: Invariant = (swarm, fail) => {
   const monitoredOf = trackMonitored(swarm);
   swarm.onOverdue((service) => {
@@ -120,6 +129,7 @@ const failuresHaveTheirAction: Invariant = (swarm, fail) => {
     const { monitorMs, onFailure, failureRatio } = rolloutOf(swarm, start);
     const failed = monitoredOf(service).filter((task) => {
       const { created, running, ended, givenUp } = swarm.timesOf(task);
+      if (isResumedAfter(swarm, task, service)) return false;
       // An exit with status 0 is the success of a migration.
       const isFailure = swarm.intentOf(task).definition.restart ? hasFailed(task) : hasExited(task);
       if (swarm.isFailedFetch(task)) return swarm.isPrompt(created);

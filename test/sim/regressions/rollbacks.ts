@@ -196,4 +196,24 @@ export const rollbacks: Record<string, Scenario> = {
       { do: "deploy" },
     ],
   },
+  "repeating a failed rollback does not report it as completed": {
+    seed: 1,
+    stack: { a: { replicas: 2 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 2 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 2 },
+      { do: "rollback", service: "a" },
+      { do: "rollback", service: "a" },
+    ],
+  },
+  "repeating a paused rollback resumes it": {
+    seed: 1,
+    stack: { a: { replicas: 4, rollback: { parallelism: 1, delay: 5 } } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 2 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 2 },
+      { do: "rollback", service: "a" },
+      { do: "rollback", service: "a" },
+    ],
+  },
 };

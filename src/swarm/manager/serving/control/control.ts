@@ -59,6 +59,9 @@ import { rotationsDue } from "../../membership/keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
 import { nextRollout, rolloutAfterDeploy } from "../../deciding/orchestrator/rollouts/record.ts";
 import { rollbackTargetAfter, rolledBack } from "../../deciding/orchestrator/rollouts/rollback-target.ts";
+import { storedInputs } from "../../deciding/orchestrator/inputs.ts";
+import { readSlots } from "../../deciding/orchestrator/slots/scaling.ts";
+import { isUpdatePaused } from "../../deciding/orchestrator/updates/update-status.ts";
 import { endTask } from "../../deciding/orchestrator/slots/stops.ts";
 import {
   defaultEncryptionOf,
@@ -359,11 +362,15 @@ function rolled(service: Service, tx: Reader, options: ControlOptions): Service 
   if (obstacle) throw rpcError("FailedPrecondition", `service ${service.id} cannot be rolled back: ${obstacle}`);
   if (isJob(service)) return updatedService(service, service.previousSpec, tx, options);
   // A second rollback undoes the first, unless that was automatic or left the target unchanged.
-  return {
-    ...rolledBack(service, "manually requested rollback", options.clock.now()),
+  const wall = options.clock.now();
+  const next = {
+    ...rolledBack(service, "manually requested rollback", wall),
     ...rollbackTargetAfter(service, service.previousSpec, tx),
     skipped: undefined,
   };
+  // In that last case it resumes the first. If no slot is left to replace, that would only call a failure completed.
+  const resumes = isUpdatePaused(service) && next.specVersion?.index === service.specVersion?.index;
+  return resumes && readSlots(storedInputs(next, tx, wall)).every(({ update }) => update === "none") ? service : next;
 }
 
 async function createNetwork({ store, clusterId, allocated }: ControlOptions, given: NetworkSpec) {
