@@ -67,9 +67,12 @@ function mayFollowData(swarm: Observer, task: Task): boolean {
   const isRelated = (one: Task) =>
     swarm.slotOf(one) === swarm.slotOf(task) ||
     ((one.serviceId !== task.serviceId || joinsItsReplicas(task)) && mountSourceOf(one) === mountSourceOf(task));
+  // No task may start on a volume that is being moved, or that a job has for itself.
+  const isTaken = swarm.volumeMoves
+    .since("", swarm.decidedSince)
+    .some((moves) => moves?.some(({ volumes }) => volumes.includes(mountSourceOf(task))));
   return (
-    swarm.didSince(0, "move", "move volumes off", "run a job", "restore") ||
-    swarm.tasks.values().some((one) => one.id !== task.id && isRelated(one))
+    isTaken || swarm.didSince(0, "restore") || swarm.tasks.values().some((one) => one.id !== task.id && isRelated(one))
   );
 }
 

@@ -26,6 +26,7 @@ import {
   isOutdated,
   isStateful,
   meetsConstraints,
+  mountSourcesOf,
   neverRestarts,
   RETURN_MS,
   restartDelayOf,
@@ -73,14 +74,25 @@ export const restartDelayHolds: Invariant = (swarm, fail) =>
       fail(`${taskName(task)} starts before the restart delay has passed`);
   });
 
+const hasLaterVersionOpenedVolume = (swarm: Observer, task: Task): boolean =>
+  isStateful(task) &&
+  swarm
+    .historyOf(task.serviceId)
+    .some(
+      (other) =>
+        (other.specVersion?.index ?? 0n) > (task.specVersion?.index ?? 0n) &&
+        swarm.containers.has(other.id) &&
+        mountSourcesOf(other).some((source) => mountSourcesOf(task).includes(source)),
+    );
+
 /** A task waits for its predecessors, and after an exit for the restart delay, but for nothing else. */
 export const waitingTasksStart: Invariant = (swarm, fail) =>
   swarm.onOverdue(
     (service) =>
       swarm.view.tasksOfService(service.id).flatMap((task) => {
         if (task.desiredState !== TaskState.READY) return [];
-        // Whether an earlier version may open its volume depends on the node, so it is decided once there is one.
-        if (task.keptVersion && task.nodeId === "" && isStateful(task)) return [];
+        // An earlier version must not open the copy of its volume that a later one has, so it first needs a node.
+        if (task.keptVersion && task.nodeId === "" && hasLaterVersionOpenedVolume(swarm, task)) return [];
         const before = swarm.neighboursOf(task).before.flatMap(({ id }) => swarm.view.get("task", id) ?? []);
         const isRecent = (at: number, ms: number) => swarm.now < Math.max(at, swarm.cluster.slowUntil) + ms;
         const isAwaited = (one: Task) => {

@@ -86,9 +86,22 @@ export const taskLabelsIn = (labels: Record<string, string> = {}) =>
     .filter(([label]) => /^skein\.(?:publish|balance|devices|mesh|drain|flows|image)/.test(label))
     .sort();
 
+/** Whether the two certainly name different builds. A tag alone may name any. */
+function haveDifferentImages(first: TaskSpec | undefined, second: TaskSpec | undefined): boolean {
+  const [a, b] = [first, second].map(containerSpecOf);
+  const ids = [a, b].map((container) => container?.imagePin?.variants[0]?.id);
+  const digests = [a, b].map((container) => container?.image.split("@")[1] ?? container?.registryImage?.digest);
+  return [ids, digests].some(([own, other]) => own && other && own !== other);
+}
+
+/** False only if tasks of the two certainly run different things. */
+export const mayBeSameRelease = (first: TaskSpec | undefined, second: TaskSpec | undefined): boolean =>
+  releaseIn(first) === releaseIn(second) &&
+  first?.forceUpdate === second?.forceUpdate &&
+  !haveDifferentImages(first, second);
+
 /** Whether an update must replace the task. */
-export const isOutdated = ({ spec }: Task, service: Service): boolean =>
-  releaseIn(spec) !== releaseIn(service.spec?.task) || spec?.forceUpdate !== service.spec?.task?.forceUpdate;
+export const isOutdated = ({ spec }: Task, service: Service): boolean => !mayBeSameRelease(spec, service.spec?.task);
 
 /** Whether an update may replace the task. */
 export const differsFromSpec = (task: Task, { spec, endpoint }: Service): boolean =>

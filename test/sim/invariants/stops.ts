@@ -134,7 +134,7 @@ export const theBudgetHolds: Invariant = (swarm, fail) => {
     const isRetry = swarm.neighboursOf(replaced).after.some((one) => one.id !== task.id && isSameVersion(one, task));
     if (!wasWorking(swarm, replaced) || isRetry || (!isWanted(replaced) && mustStopAtOnce(swarm, replaced))) return;
     if (failsOver(swarm, replaced)) return;
-    // The task may already have the rollback's version, and only be moving. `isOutdated` does not compare images.
+    // The task may already have the rollback's version, and only be moving. `isOutdated` cannot compare bare tags.
     if (isRollingBack(service) && isOnDrainedNode(swarm, replaced) && !isOutdated(replaced, service)) return;
     const cause = isUpdated(swarm, replaced) && isRollingOut(service) ? "update" : "move";
     const { turns, delayMs, monitorMs } = rolloutOf(swarm, service, cause === "update" && isRollingBack(service));

@@ -3,10 +3,17 @@
  * and "certainly not", the invariants allow both.
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasExited, hasFailed, isPlaced, isUp, type Observer, REACTION_MS, stateOf } from "./observer.ts";
-import { containerSpecOf, isOutdated, isStateful, releaseIn, rolloutOf, taskLabelsIn } from "./specs.ts";
+import {
+  containerSpecOf,
+  isOutdated,
+  isRollingBack,
+  isStateful,
+  mayBeSameRelease,
+  rolloutOf,
+  taskLabelsIn,
+} from "./specs.ts";
 
 const { COMPLETED, ROLLBACK_STARTED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 
@@ -17,14 +24,6 @@ export const MARGIN_MS = 1_000;
 const REPORT_MS = 5_000;
 /** A heartbeat that was sent before an exit may cross a slow network, and then counts for half a second. */
 const UNNOTICED_MS = 1_650;
-
-const digestIn = (spec: TaskSpec | undefined) => containerSpecOf(spec)?.image.split("@")[1];
-
-/** False only if tasks of the two certainly run different things. */
-export function mayBeSameRelease(first: TaskSpec | undefined, second: TaskSpec | undefined): boolean {
-  const digests = new Set([digestIn(first) ?? digestIn(second), digestIn(second) ?? digestIn(first)]);
-  return releaseIn(first) === releaseIn(second) && first?.forceUpdate === second?.forceUpdate && digests.size === 1;
-}
 
 const workKeys = new WeakMap<object, string>();
 
@@ -152,10 +151,11 @@ export function passedAt(swarm: Observer, service: Service): number {
   if (known.has(key) || !continuesRollout(service, swarm.view.get("service", service.id)))
     return known.get(key) ?? Infinity;
   const changedAt = swarm.services.lastBecame(service.id, (stored) => hasTrials(swarm, stored ?? service));
+  const isRollback = statesOfRollout(swarm, service).some(isRollingBack);
   const hasLasted = (task: Task) => {
     if (!isUp(task) || task.status?.ending || !isOfRollout(swarm, task, service)) return false;
     // A task from before a rollback, even a paused one, does not show that its spec can still start.
-    if (swarm.timesOf(task).created < since) return false;
+    if (isRollback && swarm.timesOf(task).created < since) return false;
     const container = swarm.containers.get(task.id);
     if (container?.status !== "running" || container.health === "unhealthy") return false;
     if (awaitsReport(swarm, task) || !swarm.isAvailable(task.nodeId, MARGIN_MS)) return false;

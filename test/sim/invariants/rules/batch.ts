@@ -164,7 +164,7 @@ function brokenSlots(swarm: Observer, service: Service): Task[][] {
   return swarm.slotHistoriesOf(service).filter((slot) => {
     const old = slot.filter((task) => isOutdated(task, service));
     const last = old.at(-1);
-    // A later task from before the rollout differs from the spec only in its image, and may have worked.
+    // A later task from before the rollout has a tag whose image is unknown, and may have worked.
     if (last && slot.slice(slot.indexOf(last) + 1).some((task) => swarm.timesOf(task).created < since)) return false;
     const isPresent =
       last &&

@@ -3,14 +3,13 @@ import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { prerequisiteOf } from "../../scenario/workload.ts";
 import { type Invariant, isSameVersion, type Observer } from "../observer.ts";
-import { isPaused, isRollingBack, releaseIn } from "../specs.ts";
+import { isPaused, isRollingBack, mayBeSameRelease, releaseIn } from "../specs.ts";
 import {
   continuesRollout,
   hasTrials,
   isCertainlyOnTrial,
   isOfRollout,
   MARGIN_MS,
-  mayBeSameRelease,
   newTasksOf,
   passedAt,
   statesOfRollout,
