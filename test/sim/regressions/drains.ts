@@ -345,4 +345,15 @@ export const drains: Record<string, Scenario> = {
       { do: "drain", host: "m2" },
     ],
   },
+  "a rebalance reports a slot whose new node is found to be down only after the monitor period": {
+    seed: 3,
+    stack: { a: { replicas: 3 } },
+    historyLimit: 0,
+    steps: [
+      { do: "drain", host: "m1" },
+      { do: "activate", host: "m1", wait: 1 },
+      { do: "rebalance", wait: 4 },
+      { fault: "power loss", host: "m1", seconds: 10 },
+    ],
+  },
 };

@@ -24,7 +24,7 @@ import { isOutdated, isToLeaveNode } from "../slots/causes.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { oneShotAfter } from "./one-shot.ts";
 import type { SlotHistory } from "../slots/slot.ts";
-import { moveMonitorMs, newTask } from "./task.ts";
+import { newTask } from "./task.ts";
 import { withEarlierVersion } from "../rollouts/earlier-version.ts";
 import { crashStreak } from "./crashes.ts";
 import { taskVersionKey } from "../rollouts/version.ts";
@@ -107,7 +107,7 @@ function originAfter(last: Task, world: OrchestratorInputs): TaskOrigin | undefi
   }
   // Restarts and failovers pass the origin on, because they push the moved task out of the history.
   if (!last.origin || last.desiredState === TaskState.REMOVE) return undefined;
-  const isInterrupted = isLost(world.node(last.nodeId)) && runTimeMs(last, world.wall) < moveMonitorMs(world.service);
-  if (stateOf(last) === TaskState.RUNNING && !isInterrupted) return undefined;
+  // On a lost node, nothing shows for how long the task really ran.
+  if (stateOf(last) === TaskState.RUNNING && !isLost(world.node(last.nodeId))) return undefined;
   return { ...last.origin, failure: exitReason(last) || last.origin.failure };
 }
