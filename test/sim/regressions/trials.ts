@@ -329,4 +329,12 @@ export const trials: Record<string, Scenario> = {
       { do: "drain", host: "m1" },
     ],
   },
+  "a rebuilt image reaches a broken slot first": {
+    seed: 1,
+    stack: { a: { replicas: 3 } },
+    steps: [
+      { outside: "a node is sick", service: "a", host: "m2", wait: 30 },
+      { do: "rebuild and deploy", service: "a" },
+    ],
+  },
 };
