@@ -95,7 +95,7 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
       swarm.neighboursOf(task).after.some((one) => isSameVersion(one, service) && isFinal(swarm, one));
     const isDue = (task: Task) =>
       isUp(task) && isOutdated(task, service) && !awaitsItsData(swarm, task, service) && !hasHadTurn(task);
-    // A rebuilt image is a new version too, and `isOutdated` cannot tell that from a bare tag.
+    // A rebuilt image is a new version too, and `isOutdated` cannot compare bare tags.
     const mayBeDue = (task: Task) => isUp(task) && differsFromSpec(task, service) && !hasHadTurn(task);
     if (tasks.some(mayBeDue) && mayAwaitTrial(swarm, service)) return [];
     if (awaitsData(swarm, service) && !tasks.some(isDue)) return [];

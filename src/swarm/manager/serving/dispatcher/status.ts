@@ -23,7 +23,7 @@ import { withWireguardTimes } from "../../deciding/overlay/wireguard.ts";
 
 /** Reports are debounced for this long, so that many share a commit. */
 const HOLD_MS = 1;
-/** How long a node may take to send its next reports, once it is told that the previous ones are stored. */
+/** How long a node may take to send its next reports, after the response to its previous ones. */
 const NEXT_REPORT_MS = 100;
 
 interface NodeReport {

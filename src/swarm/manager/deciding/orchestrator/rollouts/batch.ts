@@ -63,13 +63,13 @@ export const isWorkingAndHeldBack = (slot: Slot, world: OrchestratorInputs): boo
 export const slotsAwaitingTrial = (slots: readonly Slot[], world: OrchestratorInputs): Slot[] =>
   isOnTrial(world) ? slots.filter((slot) => isWorkingAndOutdated(slot, world) && !isInBatch(slot, world)) : [];
 
-export const hasEnded = (task: Task): boolean => isOver(task) || !isDesiredRunning(task);
+export const isEndedOrStopped = (task: Task): boolean => isOver(task) || !isDesiredRunning(task);
 
 /**
  * While working slots wait, each deploy gives another turn to the slots in the batch that are no longer restarted.
  * `hadEnded` says whether a task had ended by that deploy. One that ends later is a failure of the update.
  */
-export function withBatchRetried(slots: Slot[], world: OrchestratorInputs, hadEnded = hasEnded): Slot[] {
+export function withBatchRetried(slots: Slot[], world: OrchestratorInputs, hadEnded = isEndedOrStopped): Slot[] {
   const isRetried = (slot: Slot) =>
     slot.phase === "finished" &&
     isInBatch(slot, world) &&

@@ -28,7 +28,7 @@ import {
 import { rolledBack, skippedVersionWarnings } from "../rollouts/rollback-target.ts";
 import { maxOf } from "../../../../../base/collections/list.ts";
 import {
-  hasEnded,
+  isEndedOrStopped,
   isInBatch,
   isStillUnplaced,
   isWorkingAndHeldBack,
@@ -110,7 +110,7 @@ export class UpdateRun {
     const failed = restarted.flatMap(({ tasks }) => tasks.filter(isOver));
     this.#earlierFailures = new Set(failed.map(({ id }) => id));
     const batch = slots.filter((slot) => isInBatch(slot, world)).flatMap(({ tasks }) => tasks);
-    this.#endedBefore = new Set(batch.filter(hasEnded).map(({ id }) => id));
+    this.#endedBefore = new Set(batch.filter(isEndedOrStopped).map(({ id }) => id));
     this.#begunAt = world.now;
   }
 
