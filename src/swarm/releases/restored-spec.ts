@@ -29,16 +29,16 @@ export const imageIdentity = (container: ContainerSpec | undefined): string =>
     container?.registryImage?.digest,
   ]);
 
-/** Removes the jobs from `skein.after`. The next deploy adds them again. */
-export function withoutJobWaits(spec: ServiceSpec, jobs: ReadonlySet<string>): ServiceSpec {
+/** Removes these services from `skein.after`. The next deploy adds them again. */
+export function withoutWaitsFor(spec: ServiceSpec, names: ReadonlySet<string>): ServiceSpec {
   const { annotations } = spec;
-  if (!annotations || !prerequisitesOf(spec).some((name) => jobs.has(name))) return spec;
+  if (!annotations || !prerequisitesOf(spec).some((name) => names.has(name))) return spec;
   const { [AFTER_LABEL]: list = "", ...others } = annotations.labels;
   const waitingFor = (entries: string) => ({
     ...spec,
     annotations: { ...annotations, labels: { ...others, ...(entries && { [AFTER_LABEL]: entries }) } },
   });
-  const kept = list.split(",").filter((entry) => !prerequisitesOf(waitingFor(entry)).some((name) => jobs.has(name)));
+  const kept = list.split(",").filter((entry) => !prerequisitesOf(waitingFor(entry)).some((name) => names.has(name)));
   return waitingFor(kept.join(","));
 }
 

@@ -5,7 +5,7 @@ import { notFound } from "../../base/errors.ts";
 import { isBuildTag, parseReference, repositoryOf } from "../../base/image-reference.ts";
 import { labelValue } from "../../base/labels/values.ts";
 import type { RollbackChoice, RollbackEffects } from "../../base/stacks/types.ts";
-import { scheduleOf } from "../manager/deciding/jobs/record.ts";
+import { hasNoReplicas, scheduleOf } from "../manager/deciding/jobs/record.ts";
 import { listJobs } from "../manager/deciding/jobs/status.ts";
 import { isUpdateWaiting } from "../manager/deciding/orchestrator/updates/update-status.ts";
 import { isJob } from "../manager/common/tasks.ts";
@@ -24,7 +24,7 @@ import {
   isSameServiceSpec,
   restoredSpec,
   returningData,
-  withoutJobWaits,
+  withoutWaitsFor,
 } from "./restored-spec.ts";
 
 export interface RollbackSteps extends RollbackEffects {
@@ -46,16 +46,18 @@ const imageOf = (spec: ServiceSpec | undefined): string => containerOf(spec?.tas
 const repositoryIn = (spec: ServiceSpec): string => repositoryOf(parseReference(imageOf(spec)));
 
 /**
- * Whether the image of a service with data is the application's, given the stack's specs at the time. A backup job, or a job
- * that waits for the service, is no evidence: it may use a database's image for its client programs.
+ * Whether the image of a service with data is the application's, given the stack's specs at the time. A backup job, a
+ * tool without replicas, or whatever waits for the service is no evidence: it may use a database's image for its client programs.
  */
 function isApplicationImage(own: ServiceSpec, stack: readonly ServiceSpec[], stateful: ReadonlySet<string>): boolean {
   const isEvidence = (spec: ServiceSpec) => {
     if (isBuildTag(imageOf(spec)) && labelValue(spec.annotations?.labels, "skein.image.source") === "swarm")
       return true;
-    if (!isJob({ spec })) return !stateful.has(nameOf({ spec }));
-    const isClient = prerequisitesOf(spec).includes(nameOf({ spec: own }));
-    return !isClient && !scheduleOf(spec) && accessOf(spec.annotations) === "none";
+    const isTool = hasNoReplicas(spec) || (spec.mode.case === "replicated" && spec.mode.value.replicas === 0n);
+    if (isTool || prerequisitesOf(spec).includes(nameOf({ spec: own }))) return false;
+    return isJob({ spec })
+      ? !scheduleOf(spec) && accessOf(spec.annotations) === "none"
+      : !stateful.has(nameOf({ spec }));
   };
   return stack.some((spec) => repositoryIn(spec) === repositoryIn(own) && isEvidence(spec));
 }
@@ -124,6 +126,7 @@ export function rollbackSteps(
   const savedSpecs = [...saved.values()].map(savedSpec);
   const presentSpecs = services.flatMap(({ spec }) => spec ?? []);
   const jobs = jobNames(control, services, [target, ...later]);
+  const missing = [...saved.keys()].filter((name) => !services.some((service) => nameOf(service) === name));
   const stateful = new Set(services.filter(hasData).map(nameOf));
 
   const releaseSpec = (entry: SavedService) =>
@@ -158,11 +161,11 @@ export function rollbackSteps(
     else if (savedSpec(entry).mode.case !== present.mode.case) keep("its mode has changed");
     else {
       const old = releaseSpec(entry);
-      const spec = withoutJobWaits(restoredSpec(service, present, old), jobs);
+      const spec = withoutWaitsFor(restoredSpec(service, present, old), new Set([...jobs, ...missing]));
       const mounts = returningData(present, old);
       const isApplication = () =>
         isApplicationImage(old, savedSpecs, stateful) && isApplicationImage(present, presentSpecs, stateful);
-      if (isSameServiceSpec(spec, isHeld(service) ? present : withoutJobWaits(present, jobs))) keep(UNCHANGED, false);
+      if (isSameServiceSpec(spec, isHeld(service) ? present : withoutWaitsFor(present, jobs))) keep(UNCHANGED, false);
       else if (!isChosen(name))
         kept.push({ name, reason: excluded.includes(name) ? "it is excluded" : "it is not named", isLeftOut: true });
       else if (named.includes(name) || (mounts.length === 0 && (!stateful.has(name) || isApplication())))
@@ -197,7 +200,6 @@ export function rollbackSteps(
 
   const started = [...new Set(stops.map(({ name }) => name))];
   const staying = services.filter((it) => !jobs.has(nameOf(it)) && !restored.some(({ service }) => service === it));
-  const missing = [...saved.keys()].filter((name) => !services.some((service) => nameOf(service) === name));
   const neighbours = [...staying.map(nameOf), ...missing].flatMap((name): Neighbour | [] => {
     const entry = saved.get(name);
     if (entry && isJob({ spec: savedSpec(entry) })) return [];

@@ -248,6 +248,8 @@ test("a database must be named or excluded, and a pinned application goes back w
   const stack = (version: number, volume: string): Definitions => ({
     db: { image: `postgres:${version}`, volume: "db" },
     dump: { image: `postgres:${version}`, isJob: true, labels: { "skein.schedule": "manual" } },
+    psql: { image: `postgres:${version}`, replicas: 0 },
+    watcher: { image: `postgres:${version}`, labels: { "skein.after": "db" } },
     queue: { image: "redis:7", volume: "queue", env: `LIMIT=${version}` },
     app: { image: `app:${version}`, volume },
     worker: { image: `app:${version}` },
@@ -262,7 +264,7 @@ test("a database must be named or excluded, and a pinned application goes back w
   const { services } = await world.rollBack({ release, excluded: ["db"] });
   assert.deepEqual(
     services.map(({ name }) => name),
-    ["shop_app", "shop_worker"],
+    ["shop_app", "shop_psql", "shop_watcher", "shop_worker"],
   );
   assert.partialDeepStrictEqual(containerOf(world.named("app").spec as never), {
     image: "app:1",
@@ -462,12 +464,30 @@ test("past an added, removed or renamed service, a site keeps its entry points, 
   assert.deepEqual([images, connections()], [["app:1", "api:1"], before]);
 });
 
-test("a port that was opened goes with its release, although that has added a service", async (t) => {
+test("ports, domains and the password go back past an added service, and nothing waits for a removed one", async (t) => {
   const world = await swarm(t);
-  await world.release({ web: { image: "app:1" } });
-  await world.release({ web: { image: "app:2", port: 80 }, cache: { image: "redis:7" } });
-  await world.rollBack();
-  assert.deepEqual(world.named("web").spec?.endpoint?.ports, []);
+  const { control } = world;
+  await control.createNetwork(proxyNetworkSpec(undefined));
+  await control.createNetwork(create(NetworkSpecSchema, { annotations: { name: "own" } }));
+  const data = Buffer.from(`ann:${hashes.costliest}\n`);
+  await control.createSecret(create(SecretSpecSchema, { annotations: { name: "users" }, data }));
+  const networks = ["own", "skein-https"];
+  const closed = { "skein.https.3000.domains": "shop.test", "skein.https.password": "users" };
+  const open = { image: "app:2", networks, port: 80, labels: { "skein.https.8000.domains": "shop.test" } };
+  Object.assign(closed, { "skein.policy.3000.from": "none" });
+  const web = () => [world.named("web").spec?.annotations?.labels, world.named("web").spec?.endpoint?.ports.length];
+  await world.release({
+    web: { image: "app:1", networks, labels: { ...closed, "skein.after": "cache" } },
+    cache: { image: "redis:7" },
+  });
+  await world.release({ web: open, mail: { image: "mail:1", port: 8025 } }, "", [], ["shop_cache"]);
+  await world.rollBack({ release: 1 });
+  assert.deepEqual(web(), [{ ...stackLabel, ...closed }, 0]);
+
+  await world.release({ web: { image: "app:1" }, proxy: { image: "nginx:1", networks, labels: closed } });
+  await world.release({ web: open }, "", [], ["shop_proxy"]);
+  await world.rollBack({ release: 4 });
+  assert.deepEqual(web(), [{ ...stackLabel, ...open.labels, "skein.https.password": "users" }, 1]);
 });
 
 test("repeating a rollback that has failed is no success", async (t) => {
