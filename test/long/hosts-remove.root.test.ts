@@ -1,5 +1,6 @@
 /** `skein hosts remove` without logins; test/host has the steps over SSH. The tests build on each other. */
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -32,6 +33,23 @@ async function refused(line: string, ...patterns: RegExp[]): Promise<void> {
   const { code, output } = await tryLine(lab, line);
   for (const pattern of patterns) assert.match(output, pattern);
   assert.deepEqual([code, await nodes()], [1, before]);
+}
+
+/** Runs the line while an operator makes changes, of which none may fail. */
+async function withoutRefusedChanges(line: string): Promise<string> {
+  const failures: string[] = [];
+  let isOver = false;
+  const writer = (async () => {
+    while (!isOver) {
+      const { code, output } = await tryLine(lab, `echo x | docker config create ${randomUUID()} -`);
+      if (code !== 0) failures.push(output);
+      await hold("the pace of an operator", 300);
+    }
+  })();
+  const output = await shell(line).finally(() => (isOver = true));
+  await writer;
+  assert.deepEqual(failures, []);
+  return output;
 }
 
 async function rejoinAsManager(host: string): Promise<void> {
@@ -77,19 +95,8 @@ test("it refuses to lose data or a service, and changes nothing", async () => {
 
 test("a manager's volumes and images move, its keys become useless, and no change is refused meanwhile", async () => {
   const [oldRoot, [oldToken = ""]] = [await root(), await tokens()];
-  const failures: string[] = [];
-  let isOver = false;
-  const writer = (async () => {
-    for (let round = 0; !isOver; round++) {
-      const { code, output } = await tryLine(lab, `echo x | docker config create c${round} -`);
-      if (code !== 0) failures.push(output);
-      await hold("the pace of an operator", 300);
-    }
-  })();
-  const output = await shell(`${REMOVE} third --ignore data`).finally(() => (isOver = true));
-  await writer;
+  const output = await withoutRefusedChanges(`${REMOVE} third --ignore data`);
   assert.match(output, /docker swarm leave --force.*skein swarm backup --online/s);
-  assert.deepEqual(failures, []);
   assert.doesNotMatch(await nodes(), /third/);
   assert.equal(await rows(), "orders");
   assert.match(await shell("skein job run job"), /\/built/);
@@ -98,7 +105,7 @@ test("a manager's volumes and images move, its keys become useless, and no chang
   assert.notEqual((await lab.try("third", "swarm", "join", "--token", oldToken, lab.host("manager").address)).code, 0);
 });
 
-test("a run that is interrupted before the rotation is finished by the next", async () => {
+test("a run that is interrupted before the rotation is finished by the next, and two managers refuse no change", async () => {
   await rejoinAsManager("third");
   await shell("docker node demote worker");
   await eventually("it is a worker", async () => /^worker Active ?$/m.test(await nodes()));
@@ -110,7 +117,7 @@ test("a run that is interrupted before the rotation is finished by the next", as
   await eventually("third is a worker", async () => /^third Drain ?$/m.test(await nodes()));
   await shell("docker node rm --force third");
   assert.equal(await root(), oldRoot);
-  assert.match(await shell(`${REMOVE} third`), /The removal of third is unfinished.*With 2 managers/s);
+  assert.match(await withoutRefusedChanges(`${REMOVE} third`), /The removal of third is unfinished.*With 2 managers/s);
   assert.notEqual(await root(), oldRoot);
   await refused(`${REMOVE} third`, /has no node third/);
 });
