@@ -20,7 +20,7 @@ function activityOf(control: ControlApi, id: string): ServiceActivity {
   const service = control.service(id);
   if (!service) throw notFound(`service ${id} not found`);
   const tasks = control.tasks().filter(({ serviceId }) => serviceId === id);
-  return serviceActivity(service, tasks, control.nodes());
+  return serviceActivity(service, tasks, control.nodes(), control.pins());
 }
 
 export function serviceStopRoutes(api: SwarmApi): ApiRoute[] {

@@ -1,5 +1,5 @@
 /** How far a service has stopped or started, for the commands of `skein compose`. This module is pure. */
-import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { jobView } from "../manager/deciding/jobs/status.ts";
 import { getsNewTask } from "../manager/deciding/orchestrator/slots/eligibility.ts";
@@ -16,7 +16,7 @@ import {
   stateOf,
   byAge,
 } from "../manager/common/tasks.ts";
-import { isStateful } from "../volumes/storage.ts";
+import { deviceOf, isStateful, storageOf } from "../volumes/storage.ts";
 import { nameOf, nodeNameOf, stoppedText } from "./names.ts";
 
 /** From the worst to the best. `blocked` waits for a node or its files, and `started` for its health check. */
@@ -89,7 +89,24 @@ function jobActivity(service: Service, tasks: readonly Task[], nodes: readonly N
   return [{ phase: hasStarted ? "running" : "waiting", reason: active.state === "waiting" ? active.reason : "" }];
 }
 
-export function serviceActivity(service: Service, tasks: readonly Task[], nodes: readonly Node[]): ServiceActivity {
+/** Whether the task writes only to volumes on its node's disk that `pins`, its service's, no longer have there. */
+function isReleased(task: Task, pins: readonly VolumePin[]): boolean {
+  const written = storageOf({ ...task, nodeId: "" }).filter(({ writable }) => writable);
+  return (
+    written.every(({ source, mount, isLocalVolume }) => {
+      const nodeIds = pins.filter((pin) => pin.source === source).map(({ nodeId }) => nodeId);
+      return isLocalVolume && deviceOf(mount) === "" && nodeIds.length > 0 && !nodeIds.includes(task.nodeId);
+    }) && written.length > 0
+  );
+}
+
+export function serviceActivity(
+  service: Service,
+  tasks: readonly Task[],
+  nodes: readonly Node[],
+  pins: readonly VolumePin[],
+): ServiceActivity {
+  const ownPins = pins.filter(({ serviceName }) => serviceName === nameOf(service));
   const byId = new Map(nodes.map((member) => [member.id, member]));
   const node = (id: string) => byId.get(id);
   const slots = isJob(service) ? jobActivity(service, tasks, nodes) : slotActivities(service, tasks, nodes, node);
@@ -102,7 +119,7 @@ export function serviceActivity(service: Service, tasks: readonly Task[], nodes:
       id: task.id,
       node: nodeNameOf(node(task.nodeId)) || task.nodeId,
       nodeDown: isLost(node(task.nodeId)),
-      stateful: isStateful(task),
+      stateful: isStateful(task) && !isReleased(task, ownPins),
     })),
     failures: tasks
       .filter((task) => hasExitedByItself(task) && stateOf(task) !== TaskState.COMPLETE)

@@ -39,7 +39,7 @@ async function observed(t: TestContext) {
   return Object.assign(world, {
     stored,
     activity: (service: Service) =>
-      serviceActivity(stored(service), store.view.tasksOfService(service.id), control.nodes()),
+      serviceActivity(stored(service), store.view.tasksOfService(service.id), control.nodes(), control.pins()),
     problems: () =>
       serviceStates(control, volumeRecordsOf(control), clock.now()).filter(
         (state) => serviceFinding(state) || isDegraded(state),
@@ -163,6 +163,24 @@ test("a task on a node that is down is not reported as ended", async (t) => {
     world.activity(db).tasks.map(({ id, ...rest }) => rest),
     [{ node: "n1", nodeDown: true, stateful: true }],
   );
+});
+
+test("a task on a lost node no longer has the service's data once that is released, unless it shares other data", async (t) => {
+  const nfs = { driverConfig: { name: "local", options: { type: "nfs", device: ":/share" } } };
+  const shared = { type: Mount_Type.VOLUME, source: "share", target: "/share", volumeOptions: nfs };
+  for (const others of [[], [shared]]) {
+    const world = await observed(t);
+    const db = await world.deploy("db", 1, container({ mounts: [...data.mounts, ...others] }), STAY);
+    world.frozen.add("n1");
+    await world.setNode("n1", { state: NodeStatus_State.DOWN });
+    await world.control.releaseSlot(db.id, 1n, true);
+    await world.control.stopService(db.id);
+    await world.run(60_000);
+    assert.deepEqual(
+      world.activity(db).tasks.map(({ id, ...rest }) => rest),
+      [{ node: "n1", nodeDown: true, stateful: others.length > 0 }],
+    );
+  }
 });
 
 test("a one-off has its service's data and identity, but neither waits as a twin nor gets traffic", async (t) => {
