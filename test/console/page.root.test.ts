@@ -304,6 +304,34 @@ test("logs of several services can be searched, and are never interpreted as mar
   assert.equal(await page.locator("main img").count(), 0);
 });
 
+test("the logs of removed tasks are shown and searched, each line with its task", async () => {
+  const docker = (line: string, ...more: string[]) => lab.ok("manager", ...line.split(" "), ...more);
+  const expected: string[] = [];
+  async function release(version: number): Promise<void> {
+    await eventually("it has run", async () => (await docker("service logs past")).includes(`version ${version}`));
+    const task = await docker("service ps --quiet --filter desired-state=running past");
+    expected.push(`past.1.${task.slice(0, 12)}version ${version}`);
+  }
+  const create = "service create --detach --name past --constraint node.hostname==worker-1 --stop-signal KILL";
+  await docker(`${create} --env V=1 skein/box sh -c`, "echo version $V; exec sleep 1d");
+  await release(1);
+  await docker("service update --detach --env-add V=2 past");
+  await release(2);
+  await docker("service scale --detach past=0");
+  await eventually("no task is left", async () => (await docker("service ps --quiet past")) === "");
+  await eventually("no container is left", async () => (await lab.ok("worker-1", "ps", "-aqf", "name=past")) === "");
+
+  const shown = async () =>
+    (await page.locator(".line").allTextContents()).map((text) => text.replace(/.*?(?=past)/, ""));
+  await page.goto(at(changing, "/logs?service=past"));
+  await page.getByText("2 lines", { exact: true }).waitFor();
+  assert.deepEqual(await shown(), expected);
+  await page.goto(at(changing, "/logs?search=version+1"));
+  await page.getByText("1 line", { exact: true }).waitFor();
+  assert.deepEqual(await shown(), expected.slice(0, 1));
+  await docker("service rm past");
+});
+
 test("scrolling up in the logs stops following, even if a line arrives at that moment", async () => {
   const tab = await browser.context.newPage();
   await tab.setViewportSize({ width: 900, height: 320 });
