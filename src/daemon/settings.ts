@@ -9,6 +9,7 @@ import { type HostResource, parseGenericResources } from "../engine/generic-reso
 import type { DefaultBridge, MeshRouting } from "../network/types.ts";
 import type { CgroupLocation } from "../runtime/cgroups.ts";
 import { findProgram } from "../base/process/programs.ts";
+import { cgroupTrees } from "../kernel/process/cgroup.ts";
 import { findRuntimes, type OciRuntime } from "../runtime/oci.ts";
 import { type ProxySettings, proxiesFrom } from "../base/http/proxy.ts";
 import { parseRules, type RegistryRules } from "../runtime/registry/registry-config.ts";
@@ -124,6 +125,7 @@ export function readSettings(
   const runDir = absolute("run-dir", setting("run-dir") || "/run/skein");
   const tls = tlsFiles(setting);
   const metrics = setting("metrics-addr");
+  const cgroups = cgroupsFrom(setting, many);
   return {
     validate: setting("validate") === "true",
     config: {
@@ -137,9 +139,10 @@ export function readSettings(
         setting("default-runtime") || undefined,
         undefined,
         pairsOf("add-runtime", many("add-runtime")).map(addedRuntime),
+        cgroups.driver === "systemd" && !cgroupTrees().unified,
       ),
       initPath: initProgram(setting("init-path")),
-      cgroups: cgroupsFrom(setting, many),
+      cgroups,
       containers: defaultsFrom(setting, many, (name) => values.has(name)),
       bridge: bridgeFrom(setting),
       hostGateway: many("host-gateway-ip").map((text) => address("host-gateway-ip", text)),

@@ -22,15 +22,21 @@ export interface OciRuntime {
 const known = ["crun", "runc"];
 /** The bundled version. Older ones lack security fixes and differ more from runc, so runc is preferred to them. */
 export const MIN_DEFAULT_CRUN = "1.28";
+const isOldCrun = ({ path }: OciRuntime): boolean => compareVersions(programVersion(path), MIN_DEFAULT_CRUN) < 0;
 /** Docker's name for the runc shim. */
 const aliases: Readonly<Record<string, string>> = { "io.containerd.runc.v2": "runc" };
 
 /**
  * Returns the installed runtimes and the operator's additional ones (`more`), with the default runtime first. Throws if
  * `preferred` or an additional runtime is missing. If `path` is given, it replaces PATH, and the bundled runtimes are
- * left out.
+ * left out. runc is preferred with the systemd driver on cgroup v1, where crun can fail to set up a scope's cpuset.
  */
-export function findRuntimes(preferred?: string, path?: string, more: readonly OciRuntime[] = []): OciRuntime[] {
+export function findRuntimes(
+  preferred?: string,
+  path?: string,
+  more: readonly OciRuntime[] = [],
+  isSystemdOnV1 = false,
+): OciRuntime[] {
   const added = more.map(({ name, path: program, args }) => {
     if (name === "runc") throw invalid("--add-runtime: the name runc is reserved for the one that is installed");
     if (!/^[A-Za-z\d][\w.-]*$/.test(name))
@@ -47,7 +53,7 @@ export function findRuntimes(preferred?: string, path?: string, more: readonly O
     return program ? [{ name, path: program }] : [];
   });
   const [first] = found;
-  if (first?.name === "crun" && compareVersions(programVersion(first.path), MIN_DEFAULT_CRUN) < 0) found.reverse();
+  if (first?.name === "crun" && (isSystemdOnV1 || isOldCrun(first))) found.reverse();
   found.push(...added);
   if (preferred === undefined) return found;
   const chosen = findRuntime(found, preferred);

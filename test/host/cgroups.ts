@@ -1,6 +1,6 @@
 /**
  * Containers with the systemd cgroup driver, which many daemon.json files select. Uses cgroup v1, where the machine has
- * all controllers, and runc, because crun needs more from systemd than is permitted in this machine.
+ * all controllers, and so runc by default.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -18,7 +18,7 @@ const cgroupOf = async (name: string) =>
 before(async () => {
   if (skip) return;
   host = await SystemdHost.make("10.63.2.0/24", { cgroups: 1 });
-  await sh("docker run -d --name earlier --stop-timeout 0 box:1 sleep 1000d");
+  await sh("docker run -d --name earlier --runtime runc --stop-timeout 0 box:1 sleep 1000d");
   await host.settings(driver);
 });
 after(() => host?.[Symbol.asyncDispose]());

@@ -31,6 +31,7 @@ test("a current crun is the default, an older one only if it is requested or alo
   assert.deepEqual(names(undefined, path("d", "a")), ["runc", "crun"]);
   assert.deepEqual(names("crun", path("d", "a")), ["crun", "runc"]);
   assert.deepEqual(names("runc", path("b")), ["runc", "crun"]);
+  assert.deepEqual(names(undefined, path("b"), [], true), ["runc", "crun"]);
   assert.deepEqual(names(undefined, ""), []);
   assert.throws(() => findRuntimes("crun", path("a")), /--default-runtime crun: not found; available: runc/);
 });
