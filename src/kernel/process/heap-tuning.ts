@@ -15,6 +15,7 @@ import * as libc from "../libc.ts";
 const LARGE_HEAP = 64 * 1024 * 1024;
 /** This many collections within a second count as busy. */
 const BUSY = 8;
+const FREQUENT_MAJOR_MS = 2_000;
 /** The delay between a collection and the release of memory, which also limits how often that happens. */
 const RELEASE_DELAY_MS = 10_000;
 
@@ -57,6 +58,7 @@ class IdleCollector {
   #isBusy = false;
   /** The daemon was busy since the last forced collection. */
   #grew = false;
+  #lastMajorAt = Number.NEGATIVE_INFINITY;
 
   get isSmall(): boolean {
     return this.#live < LARGE_HEAP;
@@ -73,18 +75,26 @@ class IdleCollector {
   /**
    * A large heap may double between full collections, as in Go. V8's own policy spends 3 % of all time on them, however little
    * garbage there is: with 10,000 tasks on a network and one change a second, that was a third of the daemon's CPU time.
+   *
+   * So may a small one while full collections follow each other closely. A stream's buffers count against V8's headroom of 8 MB,
+   * and collections then took half of the CPU time of a push.
    */
   #measure(): void {
     this.#live = getHeapStatistics().used_heap_size;
-    setFlagsFromString(`--heap-growing-percent=${this.isSmall ? 0 : 100}`);
+    const now = performance.now();
+    letHeapDouble(!this.isSmall || now - this.#lastMajorAt < FREQUENT_MAJOR_MS);
+    this.#lastMajorAt = now;
   }
 
   collectIfIdle(): void {
     if (!this.#grew || this.#isBusy || !this.isSmall) return;
     this.#grew = false;
+    letHeapDouble(false);
     collectAll();
   }
 }
+
+const letHeapDouble = (isOn: boolean): void => setFlagsFromString(`--heap-growing-percent=${isOn ? 100 : 0}`);
 
 const isMajor = (entry: PerformanceEntry): boolean =>
   (entry as PerformanceEntry & { detail?: { kind?: number } }).detail?.kind === constants.NODE_PERFORMANCE_GC_MAJOR;
