@@ -1,7 +1,7 @@
 /**
  * Compares image, archive, registry and log commands with this machine's Docker Engine. Each engine runs on its own lab
  * host, and the stock CLI uses them alternately. Needs root.
- * Usage: `npm run bench -- images [archives] [registry] [disk] [logs]`; the default is all of them.
+ * Usage: `npm run bench -- images [archives] [registry] [large] [disk] [logs]`; the default is all of them.
  */
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
@@ -13,6 +13,7 @@ import { LayerWriter } from "../src/lab/image/layer.ts";
 import { hostOf } from "../src/lab/lab.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { startRegistry } from "../test/support/registry.ts";
+import { processMs } from "./support/usage.ts";
 import { inTurns, row, timed } from "./support/rows.ts";
 
 const TIMES = 7;
@@ -37,6 +38,7 @@ try {
   if (isSelected("disk")) await disk();
   if (isSelected("archives")) await archives();
   if (isSelected("registry")) await registry();
+  if (isSelected("large")) await largePush();
   if (isSelected("logs")) await logs();
 } finally {
   rmSync(scratch, { recursive: true });
@@ -81,6 +83,36 @@ async function registry(): Promise<void> {
   const name = `${open.address}/HOST/image`;
   await compare("docker push, 40 MB", ["push", "-q", name], [...fill, ["commit", "filled", name], ["rm", "filled"]]);
   await compare("docker pull, 40 MB", ["pull", "-q", name], [["rmi", name]]);
+}
+
+/** Pushes two new layers, one with 300 MB of random data and one with 40,000 small files, and measures the daemon's CPU time too. */
+async function largePush(): Promise<void> {
+  await using open = await openRegistry();
+  const steps = [
+    "head -c 300000000 /dev/urandom > /bytes",
+    "mkdir /files; cd /files; read id </proc/sys/kernel/random/uuid; for n in $(seq 40000); do echo $id $n >$n; done",
+  ];
+  const cpu: [number[], number[]] = [[], []];
+  const push = (which: string, side: 0 | 1) => async () => {
+    const ask = (...args: string[]) => dockerOk(test.host(which), args, { timeoutMs: 300_000 });
+    const name = `${open.address}/${which}/large`;
+    await ask("tag", "alpine", name);
+    await ask("push", "-q", name);
+    for (const step of steps) {
+      await ask("run", "--name", "step", name, "sh", "-c", step);
+      await ask("commit", "step", name);
+      await ask("rm", "step");
+    }
+    const pid = hostOf(test.lab, which).state.daemon?.pid ?? 0;
+    const before = processMs(pid);
+    const took = await timed(() => ask("push", "-q", name));
+    cpu[side].push(processMs(pid) - before);
+    await ask("rmi", name);
+    return took;
+  };
+  const what = "docker push, 300 MB and 40,000 files";
+  row(what, "ms", ...(await inTurns(3, push("skein", 0), push("docker", 1))), "≤ 1");
+  row(`${what}: the daemon's CPU time`, "ms", ...cpu, "≤ 1");
 }
 
 /** Measures how much each engine's data grows. The image has real programs and data, so it compresses like a real one. */

@@ -29,16 +29,17 @@ export const engineMb = (init: number): number => total(init, /^Pss:\s+(\d+) kB/
 /** Total RSS, as on a dedicated machine. The C library (2 MB) is counted for each process. */
 export const loneEngineMb = (init: number): number => total(init, /^Rss:\s+(\d+) kB/m);
 
-/** CPU time so far, in ms. Fields 12 and 13 after the name in `stat` are in hundredths of a second. */
-export function engineMs(init: number): number {
-  const ticks = filesOf(init, "stat").flatMap((text) =>
-    text
-      .slice(text.lastIndexOf(")") + 2)
-      .split(" ")
-      .slice(11, 13),
-  );
-  return 10 * ticks.reduce((sum, each) => sum + Number(each), 0);
+/** Fields 12 and 13 after the name in `stat` are in hundredths of a second. */
+function cpuMsIn(stat: string): number {
+  const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+  return 10 * (Number(fields[11]) + Number(fields[12]));
 }
+
+/** CPU time so far, in ms. */
+export const engineMs = (init: number): number => filesOf(init, "stat").reduce((sum, stat) => sum + cpuMsIn(stat), 0);
+
+/** The same for one process. */
+export const processMs = (pid: number): number => cpuMsIn(readFileSync(`/proc/${pid}/stat`, "utf8"));
 
 /** CPU usage during the next `ms`, in percent of one CPU. */
 export async function engineShare(init: number, ms: number): Promise<number> {

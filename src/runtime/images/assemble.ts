@@ -56,12 +56,14 @@ export async function storeManifest(
   options: { readonly oci?: boolean; readonly stored?: string | undefined } = {},
 ): Promise<Descriptor> {
   const { bytes, mediaType } = original ?? manifestOf(parts, options.oci);
-  await writeConfig(containerd, parts, lease);
   const labels = gcLabels.manifest(
     parts.configDigest,
     parts.layers.map((layer) => layer.digest),
   );
-  const { digest } = await writeBytes(containerd, bytes, { lease, labels });
+  const [{ digest }] = await Promise.all([
+    writeBytes(containerd, bytes, { lease, labels }),
+    writeConfig(containerd, parts, lease),
+  ]);
   // The manifest now references the layers. If one were missing, the image would run but could never be pushed or
   // saved.
   if (digest !== options.stored) {

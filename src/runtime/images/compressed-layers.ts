@@ -5,13 +5,14 @@
  */
 import { createHash } from "node:crypto";
 import { Readable } from "node:stream";
-import type { Containerd } from "../containerd/client.ts";
+import type { Containerd, Lease } from "../containerd/client.ts";
 import { ifFound } from "../containerd/errors.ts";
 import { addLabels, type Descriptor } from "./content.ts";
-import { gzipped } from "./gzip.ts";
+import { type GzipMethod, gzipped } from "./gzip.ts";
 import { mediaTypes } from "./manifest.ts";
+import { takeExisting } from "./write.ts";
 
-/** Label of the uncompressed blob: the digest and size of its compressed form. */
+/** Label of the uncompressed blob: the digest, size and method of its compressed form. Earlier versions wrote no method. */
 const COMPRESSED_LABEL = "skein.packed";
 
 const compressedTypes: Readonly<Record<string, string>> = {
@@ -22,29 +23,64 @@ const compressedTypes: Readonly<Record<string, string>> = {
 export const isCompressed = ({ mediaType }: Pick<Descriptor, "mediaType">): boolean =>
   compressedTypes[mediaType] === undefined;
 
-const compressedType = ({ mediaType }: Descriptor): string => compressedTypes[mediaType] ?? mediaType;
+const compressedType = ({ mediaType }: Pick<Descriptor, "mediaType">): string =>
+  compressedTypes[mediaType] ?? mediaType;
+
+export interface CompressedForm {
+  readonly descriptor: Descriptor;
+  readonly method: GzipMethod;
+}
 
 /** The compressed form recorded by an earlier push, if any. */
-export async function knownCompressed(containerd: Containerd, layer: Descriptor): Promise<Descriptor | undefined> {
+export async function knownCompressed(
+  containerd: Containerd,
+  layer: Omit<Descriptor, "size">,
+): Promise<CompressedForm | undefined> {
   const found = await ifFound(containerd.content.info({ digest: layer.digest }, containerd.call()));
-  const [digest, size] = found?.info?.labels[COMPRESSED_LABEL]?.split(" ") ?? [];
-  return digest && size ? { mediaType: compressedType(layer), digest, size: Number(size) } : undefined;
+  const [digest, size, method] = found?.info?.labels[COMPRESSED_LABEL]?.split(" ") ?? [];
+  if (!digest || !size) return undefined;
+  return {
+    descriptor: { mediaType: compressedType(layer), digest, size: Number(size) },
+    method: method === "adaptive" ? method : "deflate",
+  };
+}
+
+/**
+ * Returns the stored layer `diffId` under the lease, if a push from this host compressed it to `layer` and that blob is
+ * not stored itself.
+ */
+export async function takeUncompressed(
+  containerd: Containerd,
+  layer: Descriptor,
+  diffId: string,
+  lease: Lease,
+): Promise<Descriptor | undefined> {
+  const mediaType = Object.keys(compressedTypes).find((plain) => compressedTypes[plain] === layer.mediaType);
+  if (!mediaType) return undefined;
+  const known = (await knownCompressed(containerd, { mediaType, digest: diffId }))?.descriptor;
+  if (known?.digest !== layer.digest || known.size !== layer.size) return undefined;
+  if (await ifFound(containerd.content.info({ digest: layer.digest }, containerd.call()))) return undefined;
+  const blob = await takeExisting(containerd, diffId, { lease });
+  return blob && { mediaType, ...blob };
 }
 
 /** Compresses one layer while it is uploaded. A retried upload calls `open` again, which starts from the first byte. */
 export class LayerCompression {
   readonly #layer: Descriptor;
   readonly #source: () => Readable;
+  readonly #method: GzipMethod;
   #sent: Descriptor | undefined;
 
-  constructor(layer: Descriptor, source: () => Readable) {
+  /** A layer that was pushed before must keep its method, and so its digest. */
+  constructor(layer: Descriptor, source: () => Readable, method: GzipMethod = "adaptive") {
+    this.#method = method;
     this.#layer = layer;
     this.#source = source;
   }
 
   open(): Readable {
     this.#sent = undefined;
-    return Readable.from(this.#digested(gzipped(this.#source())));
+    return Readable.from(this.#digested(gzipped(this.#source(), this.#method)));
   }
 
   async *#digested(packed: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
@@ -66,7 +102,7 @@ export class LayerCompression {
 
   async note(containerd: Containerd): Promise<void> {
     const { digest, size } = this.sent;
-    await addLabels(containerd, this.#layer.digest, { [COMPRESSED_LABEL]: `${digest} ${size}` });
+    await addLabels(containerd, this.#layer.digest, { [COMPRESSED_LABEL]: `${digest} ${size} ${this.#method}` });
   }
 }
 

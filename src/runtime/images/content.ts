@@ -62,7 +62,8 @@ export async function* readBlob(
   for await (const { data } of paced(containerd.content.read({ digest, offset: BigInt(start) }, call))) yield data;
 }
 
-const READ_SIZE = 1024 * 1024;
+/** Larger buffers outlive two scavenges, and are then freed only by a full garbage collection. */
+const READ_SIZE = 512 * 1024;
 export const MAX_STORED_DOCUMENT = 32 * 1024 * 1024;
 
 /** Reads a small blob into memory; undefined if it does not exist. */

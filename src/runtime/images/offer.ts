@@ -13,7 +13,7 @@ import type { ImageOffer, TaggedImage } from "../types.ts";
 import { knownCompressed } from "./compressed-layers.ts";
 import { readBlob, readBytes } from "./content.ts";
 import { parseLimitedJson } from "../../base/budget.ts";
-import { gzipped } from "./gzip.ts";
+import { type GzipMethod, gzipped } from "./gzip.ts";
 import { parseIndex, parseManifest } from "./manifest.ts";
 import { membersOf } from "./multi-platform.ts";
 import type { Records, StoredImage } from "./records.ts";
@@ -155,10 +155,10 @@ async function offerOf(
   );
   if (!topBytes || !manifestBytes || !storedBytes) return undefined;
   const { config, layers } = parseManifest(manifestBytes);
-  const uncompressed = new Map<string, string>();
+  const uncompressed = new Map<string, { readonly digest: string; readonly method: GzipMethod }>();
   for (const layer of stored === manifest ? [] : parseManifest(storedBytes).layers) {
     const compressed = await knownCompressed(containerd, layer);
-    if (compressed) uncompressed.set(compressed.digest, layer.digest);
+    if (compressed) uncompressed.set(compressed.descriptor.digest, { digest: layer.digest, method: compressed.method });
   }
   const hold = records.holds.take(documents);
   const blobs = [config, ...layers].map(({ digest, size }) => [digest, size] as const);
@@ -168,7 +168,7 @@ async function offerOf(
     read(digest, offset) {
       const source = uncompressed.get(digest);
       return source
-        ? skipping(offset, gzipped(readBlob(containerd, source)))
+        ? skipping(offset, gzipped(readBlob(containerd, source.digest), source.method))
         : readBlob(containerd, digest, undefined, offset);
     },
     [Symbol.asyncDispose]: () => hold[Symbol.asyncDispose](),

@@ -12,6 +12,7 @@ import type { RegistryRules } from "../registry/registry-config.ts";
 import type { BlobSource, Progress, RegistryAuth } from "../types.ts";
 import { type AssembledImage, storeImage, storeManifest } from "./assemble.ts";
 import { hasChain } from "./chains.ts";
+import { takeUncompressed, withOthers } from "./compressed-layers.ts";
 import { type Descriptor, MAX_STORED_DOCUMENT, readBytes, SOURCE_LABEL, sha256 } from "./content.ts";
 import { choose } from "./remote-content.ts";
 import { chainIds, type ManifestDescriptor, parseConfig, parseManifest } from "./manifest.ts";
@@ -115,11 +116,18 @@ export async function takeImage(
   const fetched = await chooseImage(source, top, options.platform);
   return await withLease(containerd, async (lease) => {
     const isKnown = async (id: string) => (await records.get(id)) !== undefined;
-    const parts = await fetchParts(containerd, source, fetched, lease, { ...options, isKnown });
-    if (fetched !== top && names.length > 0) await writeBytes(containerd, top.bytes, { lease });
-    return await storeImage(containerd, records, parts, names, lease, fetched, undefined, options.forTask);
+    // The image is then stored as after its push. The repo digest retains the pulled manifest, and a push must give the same bytes.
+    const usesUncompressed =
+      fetched === top && names.some((name) => name.endsWith(`@${top.digest}`)) && isCompactJson(top.bytes);
+    const parts = await fetchParts(containerd, source, fetched, lease, { ...options, isKnown, usesUncompressed });
+    const bytes = withOthers(fetched.bytes, "layers", parts.uncompressed);
+    if (bytes !== top.bytes && names.length > 0) await writeBytes(containerd, top.bytes, { lease });
+    const stored = { ...fetched, bytes };
+    return await storeImage(containerd, records, parts, names, lease, stored, undefined, options.forTask);
   });
 }
+
+const isCompactJson = (bytes: Buffer): boolean => JSON.stringify(parseLimitedJson(bytes)) === bytes.toString("utf8");
 
 /** Pulls an image without recording it, so that only `lease` retains it. Returns its manifest. */
 export function pullUnrecorded(
@@ -147,6 +155,13 @@ interface FetchOptions extends Pick<PullOptions, "onProgress" | "signal" | "slot
   /** Whether the image with this ID is already complete. */
   readonly isKnown?: (id: string) => Promise<boolean>;
   readonly layerLabels?: Record<string, string>;
+  /** Do not download a layer that this host has pushed and still stores uncompressed. */
+  readonly usesUncompressed?: boolean;
+}
+
+interface FetchedParts extends AssembledImage {
+  /** The stored layers that replace those of the manifest, by their digests there. */
+  readonly uncompressed: ReadonlyMap<string, Descriptor>;
 }
 
 /** Downloads a manifest's configuration and layers, and unpacks the layers. */
@@ -156,7 +171,7 @@ async function fetchParts(
   fetched: FetchedManifest,
   lease: Lease,
   options: FetchOptions,
-): Promise<AssembledImage> {
+): Promise<FetchedParts> {
   const report = options.onProgress ?? (() => {});
   const manifest = parseManifest(fetched.bytes);
   const over = new AbortController();
@@ -165,27 +180,33 @@ async function fetchParts(
   const config =
     (await readBytes(containerd, manifest.config.digest)) ?? (await fetchConfig(source, manifest.config, signal));
   const diffIds = parseConfig(config).rootfs.diff_ids ?? [];
-  const here = await layersHere(containerd, manifest.layers, diffIds);
+  const uncompressed = new Map<string, Descriptor>();
+  for (const [index, layer] of options.usesUncompressed ? manifest.layers.entries() : []) {
+    const stored = await takeUncompressed(containerd, layer, diffIds[index] ?? layer.digest, lease);
+    if (stored) uncompressed.set(layer.digest, stored);
+  }
+  const layers = manifest.layers.map((layer) => uncompressed.get(layer.digest) ?? layer);
+  const here = await layersHere(containerd, layers, diffIds);
   const known = await options.isKnown?.(manifest.config.digest);
   // Docker reports no layer progress for an image that is already complete.
   const reportLayer = (layer: ManifestDescriptor, status: string) => known || report({ status, id: short(layer) });
-  for (const layer of manifest.layers) reportLayer(layer, here.has(layer) ? "Already exists" : "Pulling fs layer");
+  for (const layer of layers) reportLayer(layer, here.has(layer) ? "Already exists" : "Pulling fs layer");
   const fetch = (layer: ManifestDescriptor) => fetchBlob(shared, layer, options.layerLabels);
-  const downloads = manifest.layers.map(async (layer) => {
+  const downloads = layers.map(async (layer) => {
     await (options.slots ? options.slots.run(() => fetch(layer)) : fetch(layer));
     if (!here.has(layer)) reportLayer(layer, "Download complete");
   });
   const all = Promise.all(downloads);
   // A failed download is reported by `unpack`, when it waits for the next layer.
   all.catch(() => {});
-  await unpack(containerd, manifest.layers, lease, {
+  await unpack(containerd, layers, lease, {
     diffIds,
     arrived: (index) => Promise.race([all, downloads[index]]),
     onLayer: (layer, done) => {
       if (!here.has(layer)) reportLayer(layer, done ? "Pull complete" : "Extracting");
     },
   }).finally(() => over.abort());
-  return { config, configDigest: manifest.config.digest, layers: manifest.layers, diffIds };
+  return { config, configDigest: manifest.config.digest, layers, diffIds, uncompressed };
 }
 
 /** The configuration stays in memory until the image is stored, so that it delays the layers by no write to disk. */

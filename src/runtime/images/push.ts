@@ -77,7 +77,8 @@ export async function pushImage(
   const isAttested = index?.members.some(({ platform }) => !platform || platform.os === "unknown");
   const push = async ({ layer, id }: (typeof layers)[number]) => {
     const packs = !isAttested && !isCompressed(layer);
-    const known = packs ? await knownCompressed(containerd, layer) : layer;
+    const earlier = packs ? await knownCompressed(containerd, layer) : undefined;
+    const known = packs ? earlier?.descriptor : layer;
     const status =
       known &&
       (await withoutUpload(client, known.digest, await othersWith(containerd, layer, options.images, reference)));
@@ -95,7 +96,7 @@ export async function pushImage(
         report({ status: "Pushing", progressDetail: { current, total: layer.size }, id });
       });
     if (packs) {
-      const packing = new LayerCompression(layer, open);
+      const packing = new LayerCompression(layer, open, earlier?.method);
       await putUnknown(
         client,
         layer.digest,

@@ -64,7 +64,7 @@ export async function writeBytes(
 }
 
 /** Leases an existing blob; returns undefined if there is none. */
-async function takeExisting(
+export async function takeExisting(
   containerd: Containerd,
   digest: string,
   { labels = {}, lease }: WriteOptions,
@@ -230,5 +230,5 @@ async function* pieces(source: Source, size: number): AsyncGenerator<Pieces> {
 }
 
 export async function* chunked(source: Source, size: number): AsyncGenerator<Uint8Array> {
-  for await (const { parts } of pieces(source, size)) yield Buffer.concat(parts);
+  for await (const { parts } of pieces(source, size)) yield (parts.length === 1 && parts[0]) || Buffer.concat(parts);
 }

@@ -1,11 +1,17 @@
 /** Whole pulls and pushes against the mock registry: mirrors, platforms, media types, and the spelling of configurations. */
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { PassThrough, Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { after, before, test } from "node:test";
+import { gzipSync } from "node:zlib";
 import { pack } from "tar-stream";
 import { cpuPlatform } from "../../../src/base/cpu-level.ts";
 import { hostPlatform } from "../../../src/base/platform.ts";
+import { connectContainerd } from "../../../src/runtime/containerd/client.ts";
+import { addLabels } from "../../../src/runtime/images/content.ts";
+import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
+import { gzipped } from "../../../src/runtime/images/gzip.ts";
 import { mediaTypes } from "../../../src/runtime/images/manifest.ts";
 import type { Progress } from "../../../src/runtime/types.ts";
 import { account as auth, digestOf, knownHosts, MockRegistry } from "../../support/mock-registry.ts";
@@ -151,6 +157,63 @@ test("a loaded Docker manifest list is pushed, to ECR, offered as pushed, and sa
   const out = new PassThrough();
   const [saved] = await Promise.all([buffer(out), b.runtime.images.save([name], out).then(() => out.end())]);
   assert.ok(saved.includes(JSON.stringify(list).slice(1, -1)), "index.json describes the list");
+});
+
+/** Imports and pushes a layer with incompressible data, and returns the name and the pushed layer. */
+async function pushNoise(registry: MockRegistry, repository: string) {
+  const name = `${registry.host}/${repository}:latest`;
+  const archive = await tarOf([["noise", randomBytes(2_000_000)]]);
+  const id = await b.runtime.images.importTar(Readable.from([archive]), { reference: name });
+  const { digest } = await b.runtime.images.push(name, { auth });
+  const manifest = JSON.parse(String(registry.manifests.get(`${repository}:latest`)?.bytes));
+  return { name, id, archive, digest, manifest, layer: manifest.layers[0] };
+}
+
+async function assertOffered(reference: string): Promise<void> {
+  await using offer = await b.runtime.images.offer(reference, hostPlatform());
+  assert.ok(offer);
+  assert.ok(offer.sizes.has(reference.split("@")[1] ?? ""));
+  for (const blob of offer.sizes.keys()) assert.equal(digestOf(await buffer(offer.read(blob, 0))), blob);
+}
+
+test("a pull does not download a layer that this host has pushed, and the image keeps its digest", async () => {
+  await using registry = await MockRegistry.start();
+  const { manifest, layer, archive } = await pushNoise(registry, "base");
+  const own = await tarOf([["own", "layer"]]);
+  const derive = (tag: string, base: object, diffId = digestOf(archive)) => {
+    const rootfs = { type: "layers", diff_ids: [diffId, digestOf(own)] };
+    const config = registry.addBlob(json({ ...hostPlatform(), rootfs, author: tag }), manifest.config.mediaType);
+    const bytes = json({ ...manifest, config, layers: [base, registry.addBlob(gzipSync(own), layer.mediaType)] });
+    registry.addManifest("app", tag, manifest.mediaType, bytes);
+    return digestOf(bytes);
+  };
+  const digest = derive("good", layer);
+  await b.runtime.images.pull(`${registry.host}/app:good`, { auth });
+  assert.ok(!registry.requests.some(({ method, url }) => method === "GET" && url.pathname.endsWith(layer.digest)));
+  await b.runtime.images.remove(`${registry.host}/base:latest`, { inUse: () => undefined });
+  await assertOffered(`${registry.host}/app@${digest}`);
+  assert.equal((await b.runtime.images.push(`${registry.host}/app:good`, { auth })).digest, digest);
+
+  derive("other", registry.addBlob(gzipSync(await tarOf([["not", "the base"]])), layer.mediaType));
+  await assert.rejects(b.runtime.images.pull(`${registry.host}/app:other`, { auth }), /is not the layer/);
+  derive("size", { ...layer, size: layer.size + 1 });
+  registry.blobs.delete(layer.digest);
+  await assert.rejects(b.runtime.images.pull(`${registry.host}/app:size`, { auth }));
+});
+
+test("a layer that an earlier version has pushed keeps its digest in offers and pushes", async () => {
+  await using registry = await MockRegistry.start();
+  const { name, archive, digest, layer } = await pushNoise(registry, "earlier");
+  await assertOffered(`${registry.host}/earlier@${digest}`);
+  const earlier = await buffer(gzipped([archive], "deflate"));
+  assert.notEqual(digestOf(earlier), layer.digest);
+  using stack = new DisposableStack();
+  const socket = `${b.dir}/run/containerd/containerd.sock`;
+  const containerd = stack.adopt(connectContainerd(socket, "skein", diskSpaceAt(b.dir)), (client) => client.close());
+  await addLabels(containerd, digestOf(archive), { "skein.packed": `${digestOf(earlier)} ${earlier.length}` });
+  const pushed = await b.runtime.images.push(name, { auth });
+  assert.ok(registry.blobs.get(digestOf(earlier))?.equals(earlier));
+  await assertOffered(`${registry.host}/earlier@${pushed.digest}`);
 });
 
 test("a tag does not grow older when the clock is set", async (t) => {
