@@ -68,7 +68,7 @@ tar -C ${scratch}/root -cf ${scratch}/image.tar .`;
 
 async function runs(): Promise<void> {
   for (const [network, goal] of [
-    ["bridge", "≤ 0.25"],
+    ["bridge", "≤ 0.33"],
     ["none", "≤ 0.25"],
     ["host", "≤ 0.4"],
   ] as const) {

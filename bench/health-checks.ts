@@ -30,4 +30,4 @@ async function measure(engine: "skein" | "docker"): Promise<number[]> {
   return samples;
 }
 
-row(`CPU use with ${CONTAINERS} health checks`, "%", await measure("skein"), await measure("docker"), "≤ 0.8");
+row(`CPU use with ${CONTAINERS} health checks`, "%", await measure("skein"), await measure("docker"), "≤ 0.5");
