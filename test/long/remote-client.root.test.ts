@@ -4,8 +4,10 @@ import { execFileSync, spawn } from "node:child_process";
 import { hash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { globSync, mkdirSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
+import { buffer } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { runCommand } from "../../src/lab/process.ts";
 import { writeProjectFiles } from "../support/compose-project.ts";
@@ -90,6 +92,34 @@ test("the console serves its page, queries and live data, and exits on a signal"
   await eventually("the nodes arrive", () => received.join().includes("worker-1"));
   child.kill();
   assert.deepEqual(await once(child, "exit"), [0, null]);
+});
+
+test("a worker's port is forwarded with half-closes, to more clients than one login has sessions", async () => {
+  const onWorker = "--constraint node.hostname==worker-1 --stop-signal KILL --update-monitor 1s";
+  await docker(`service create --quiet --no-resolve-image --name echo ${onWorker} busybox nc -ll -p 7 -e cat`);
+  logins = 0;
+  const [program, ...args] = asUser("TMPDIR=/mnt", "/mnt/skein/bin/skein", "-c", "prod", "forward", "echo", "0:7");
+  using child = spawn(program, args, { stdio: ["ignore", "pipe", "inherit"] });
+  const [line] = await once(createInterface({ input: child.stdout }), "line");
+  const port = Number(/^Forwarding 127\.0\.0\.1:(\d+) to port 7 of echo\.1\./.exec(line)?.[1]);
+  const clients = Array.from({ length: 12 }, () => connect({ port, host: "127.0.0.1", allowHalfOpen: true }));
+  // All are open at the same time, as in a client's pool.
+  for (const client of clients) client.write("x");
+  await Promise.all(clients.map((client) => once(client, "readable")));
+  assert.equal(logins, 2);
+  // The data exceeds SSH's window of 2 MiB.
+  const data = randomBytes(3 << 20);
+  for (const echoed of await Promise.all(clients.map((client) => buffer(client.end(data)))))
+    assert.equal(hash("sha256", echoed), hash("sha256", Buffer.concat([Buffer.from("x"), data])));
+
+  const open = connect(port, "127.0.0.1").on("error", () => {});
+  open.write("x");
+  await once(open, "data");
+  child.kill("SIGINT");
+  await once(open, "close");
+  await nothingIsLeft();
+  assert.deepEqual(globSync("skein-forward-*", { cwd: home }), []);
+  await docker("service rm echo");
 });
 
 test("a drain is previewed, and a drain, a rebalance and a move each print one JSON document", async () => {

@@ -254,6 +254,7 @@ export class Agent implements AsyncDisposable {
       void this.#watchDescription(description, signal);
       await runAgentSession({
         connection,
+        connect: () => this.#options.connect(peer.addr),
         description,
         sessionId: this.#sessionId,
         instance: this.#instance(),

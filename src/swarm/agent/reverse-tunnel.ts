@@ -10,7 +10,7 @@ import { joinCall } from "../streams/grpc-tunnel.ts";
 import type { Executor } from "../types.ts";
 
 export interface ReverseTunnelOptions {
-  readonly hosts: GrpcClient<typeof Hosts>;
+  readonly hosts: Pick<GrpcClient<typeof Hosts>, "listen" | "answer">;
   readonly answer: Executor["answer"];
   readonly log: Logger;
   readonly signal: AbortSignal;
@@ -38,7 +38,7 @@ export async function serveReverseTunnels({ hosts, answer, log, signal }: Revers
 }
 
 async function connect(
-  hosts: GrpcClient<typeof Hosts>,
+  hosts: ReverseTunnelOptions["hosts"],
   id: string,
   answer: NonNullable<Executor["answer"]>,
   signal: AbortSignal,

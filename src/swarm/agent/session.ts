@@ -24,7 +24,7 @@ import type { Executor, SendDeletedVolumes } from "../types.ts";
 import { follows } from "./assignments.ts";
 import { serveLogSubscriptions } from "./log-publisher.ts";
 import type { StatusUpdate } from "./reporter.ts";
-import { serveReverseTunnels } from "./reverse-tunnel.ts";
+import { type ReverseTunnelOptions, serveReverseTunnels } from "./reverse-tunnel.ts";
 import type { Worker } from "./worker.ts";
 
 /** The timeout for a session's first message and for each heartbeat response. */
@@ -47,6 +47,8 @@ export interface Connection {
 
 interface SessionOptions {
   readonly connection: Connection;
+  /** Opens another connection to the same manager. */
+  connect(): Connection;
   readonly description: NodeDescription;
   /** The last session's id, "" at first. */
   readonly sessionId: string;
@@ -83,6 +85,15 @@ export async function runAgentSession(options: SessionOptions): Promise<never> {
   const abort = new AbortController();
   const signal = AbortSignal.any([abort.signal, options.signal]);
   const dispatcher = connection.client(Dispatcher);
+  // HTTP/2 sends the data of older streams first, so busy tunnels on the session's connection would starve its heartbeats.
+  let tunnels: Connection | undefined;
+  const hosts: ReverseTunnelOptions["hosts"] = {
+    listen: (request, call) => connection.client(Hosts).listen(request, call),
+    answer(call) {
+      tunnels ??= options.connect();
+      return tunnels.client(Hosts).answer(call);
+    },
+  };
   try {
     const messages = dispatcher
       .session(
@@ -134,13 +145,14 @@ export async function runAgentSession(options: SessionOptions): Promise<never> {
         log,
         signal,
       }),
-      serveReverseTunnels({ hosts: connection.client(Hosts), answer: options.answer, log, signal }),
+      serveReverseTunnels({ hosts, answer: options.answer, log, signal }),
       aborted(signal),
     ];
     for (const part of parts) part.catch(() => {});
     return await Promise.race(parts);
   } finally {
     abort.abort(new Error("the session is closed"));
+    tunnels?.close();
   }
 }
 

@@ -26,7 +26,7 @@ const handshakeLimits = { max: 1024, perAddress: 512 };
 /** Connections without a certificate. */
 const unauthenticatedLimits = { max: 512, perAddress: 256 };
 /**
- * A worker has one connection, or two during renewal. Connections from a lost link linger for minutes until TCP times
+ * A worker has two connections, or three during renewal. Those from a lost link linger for minutes until TCP times
  * out.
  */
 const PER_WORKER = 4;
