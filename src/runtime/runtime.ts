@@ -35,10 +35,10 @@ import { initFilesIn } from "./init-files.ts";
 import { updateIoRules } from "./io-rules.ts";
 import { mountReadOnly, mountSnapshot } from "./layer-mount.ts";
 import { layerSize } from "./layer-size.ts";
-import { findRuntimes, type OciRuntime, runtimeWrapper } from "./oci.ts";
+import { findRuntimes, type OciRuntime, runtimeNamed, runtimeWrapper } from "./oci.ts";
 import { PrivateCopy } from "./private-copy.ts";
 import { ociResources } from "./spec/resources.ts";
-import { scopeAssignments, scopeCpus } from "./spec/systemd-scope.ts";
+import { scopeAssignments, scopeCpus, scopeSwap } from "./spec/systemd-scope.ts";
 import { readStats } from "./stats.ts";
 import { TaskContainers } from "./tasks/containers.ts";
 import { holdFifos, unmountRootfs } from "./tasks/crash-cleanup.ts";
@@ -255,9 +255,13 @@ class ContainerdRuntime implements Runtime {
   async start(spec: ContainerSpec): Promise<StartedProcess> {
     await this.#supervisor?.upToDate();
     const started = await this.#containers.start(spec);
-    const cpus = scopeCpus(spec.resources ?? {}, cgroupTrees().unified);
-    if (this.#cgroups.driver === "systemd" && cpus.length > 0)
-      await this.#setScopeProperties(scopeNamed(spec.id), cpus);
+    if (this.#cgroups.driver === "systemd") {
+      const { resources = {}, ociRuntime = "" } = spec;
+      const { unified } = cgroupTrees();
+      const isCrun = runtimeNamed(this.#found, ociRuntime).name === "crun";
+      const assignments = [...scopeCpus(resources, unified), ...(isCrun ? scopeSwap(resources, unified) : [])];
+      if (assignments.length > 0) await this.#setScopeProperties(scopeNamed(spec.id), assignments);
+    }
     return this.#withReason(spec.id, started);
   }
 
@@ -371,9 +375,11 @@ class ContainerdRuntime implements Runtime {
    */
   async #setScopeProperties(scope: string, assignments: readonly string[]): Promise<void> {
     const args = ["set-property", "--runtime", scope, ...assignments];
-    await run("systemctl", args, { timeout: CALL_TIMEOUT_MS }).catch((error) =>
-      this.#log.warn("failed to pass a container's limits to systemd", { scope, error: messageOf(error) }),
-    );
+    await run("systemctl", args, { timeout: CALL_TIMEOUT_MS }).catch((error) => {
+      // The scope is gone if its container has already exited.
+      if (/Unit \S+ not (found|loaded)/.test(messageOf(error))) return;
+      this.#log.warn("failed to pass a container's limits to systemd", { scope, error: messageOf(error) });
+    });
   }
 
   async stats(id: string): Promise<ProcessStats> {

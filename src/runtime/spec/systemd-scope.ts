@@ -50,6 +50,10 @@ export function scopeAssignments(resources: Resources, cgroup2: boolean): string
   return [...all, ...lifted, ...scopeCpus(resources, cgroup2)];
 }
 
+/** crun overrides the annotation with the limit of memory plus swap, so a daemon-reload would allow too much swap. */
+export const scopeSwap = (resources: Resources, cgroup2: boolean): string[] =>
+  scopeAssignments(resources, cgroup2).filter((assignment) => /^MemorySwapMax=\d/.test(assignment));
+
 /** The cpuset properties, which annotations cannot express. */
 export function scopeCpus({ cpusetCpus, cpusetMems }: Resources, cgroup2: boolean): string[] {
   if (!cgroup2) return [];

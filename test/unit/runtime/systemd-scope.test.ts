@@ -1,7 +1,7 @@
 /** Limits as systemd properties, at a scope's creation and in updates. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { scopeAnnotations, scopeAssignments, scopeCpus } from "../../../src/runtime/spec/systemd-scope.ts";
+import { scopeAnnotations, scopeAssignments, scopeCpus, scopeSwap } from "../../../src/runtime/spec/systemd-scope.ts";
 import type { Resources } from "../../../src/runtime/types.ts";
 
 const MB = 2 ** 20;
@@ -43,4 +43,10 @@ test("cpusets are passed as lists; cgroup v1 has fewer properties, with other na
   const resources: Resources = { cpusetCpus: "0-1,3", cpusetMems: "0", memory: 64 * MB };
   assert.deepEqual(scopeCpus(resources, true), ["AllowedCPUs=0-1,3", "AllowedMemoryNodes=0"]);
   assert.deepEqual(scopeAssignments(resources, false), ["TasksMax=infinity", "MemoryLimit=67108864"]);
+});
+
+test("the swap limit that crun gets wrong is set again, without the memory", () => {
+  const swap = (memorySwap: number) => scopeSwap({ memory: 64 * MB, memorySwap }, true);
+  assert.deepEqual([swap(0), swap(64 * MB), swap(-1)], [["MemorySwapMax=67108864"], ["MemorySwapMax=0"], []]);
+  assert.deepEqual([scopeSwap({}, true), scopeSwap({ memory: MB }, false)], [[], []]);
 });
