@@ -98,9 +98,18 @@ export function roleIn({ groups, oidc, users }: UsersFile, identity: TeamIdentit
   return [...named, ...grouped].sort((a, b) => roles.indexOf(b) - roles.indexOf(a))[0];
 }
 
+/** A mistake in one entry must not keep access for those that were removed in the same edit. An empty file is being written. */
+function withoutRemoved(file: UsersFile, text: string): UsersFile {
+  const words = new Set(text.replace(/^\s*#.*/gm, "").split(/[\s"':,{}]+/));
+  const isNamed = (name: string) => name.split(/[\s:]+/).every((word) => words.has(word));
+  const named = <T>(byName: Record<string, T>) =>
+    Object.fromEntries(Object.entries(byName).filter(([name]) => isNamed(name)));
+  return text.trim() === "" ? file : { ...file, users: named(file.users), groups: named(file.groups) };
+}
+
 const WATCH_INTERVAL_MS = 250;
 
-/** The current users file. If a reload fails, the error is logged and the previous version stays in effect. */
+/** The current users file. If a reload fails, the error is logged and the previous version stays in effect for those whom the file still names. */
 export class Users {
   readonly #path: string;
   readonly #warn: (text: string) => void;
@@ -140,8 +149,15 @@ export class Users {
       const stamp = this.#stamp();
       if (stamp === this.#seen) return;
       this.#seen = stamp;
-      this.#file = parseUsers(readFileSync(this.#path, "utf8"), this.#path, true);
-      this.#onChange(this.#file);
+      const text = readFileSync(this.#path, "utf8");
+      try {
+        this.#file = parseUsers(text, this.#path, true);
+      } catch (error) {
+        this.#file = withoutRemoved(this.#file, text);
+        throw error;
+      } finally {
+        this.#onChange(this.#file);
+      }
     } catch (error) {
       const why = messageOf(error);
       if (this.#seen !== why) this.#warn(`failed to reload the users file; using the previous version: ${why}`);

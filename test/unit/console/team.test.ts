@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { createHook } from "node:async_hooks";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from "node:fs";
+import { mkdtempDisposableSync, mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import { request } from "node:https";
 import { tmpdir } from "node:os";
@@ -14,7 +14,7 @@ import { roleForEdits, describeChange } from "../../../src/console-server/permis
 import { identityFromClaims } from "../../../src/console-server/team/oidc.ts";
 import { hashPassword, PasswordCheck, parseHash } from "../../../src/console-server/team/passwords.ts";
 import { startTeamConsole, type TeamConsole } from "../../../src/console-server/team/team.ts";
-import { parseUsers, roleIn } from "../../../src/console-server/team/users.ts";
+import { parseUsers, roleIn, Users } from "../../../src/console-server/team/users.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { type Credentials, writeCertificates } from "../../support/certificates.ts";
 import { authorize, type IdentityProvider, identityProvider } from "../../support/identity-provider.ts";
@@ -466,4 +466,16 @@ test("a session has no role once its user's password has changed", () => {
   const file = parseUsers(`users: { a: { role: admin, password: "${hash}" } }`, "users.yaml");
   assert.equal(roleIn(file, { by: "password", name: "a", hash }), "admin");
   assert.equal(roleIn(file, { by: "password", name: "a", hash: "an earlier hash" }), undefined);
+});
+
+test("an invalid users file still removes the users whom it no longer names", () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), "skein-users-"));
+  const path = join(dir.path, "users.yaml");
+  const entry = (name: string, role: string) => `  ${name}: { role: ${role}, password: "${hash}" }\n`;
+  writeFileSync(path, `users:\n${entry("ann", "admin")}${entry("bob", "admin")}`);
+  const users = new Users(path, () => {});
+  writeFileSync(path, "");
+  assert.deepEqual(Object.keys(users.file.users), ["ann", "bob"]);
+  writeFileSync(path, `users:\n#${entry("ann", "admin")}${entry("bob", "admin")}${entry("anna", "viwer")}`);
+  assert.deepEqual(Object.keys(users.file.users), ["bob"]);
 });
