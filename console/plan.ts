@@ -38,4 +38,5 @@ export function planSentence(plan: PlanView): string {
 }
 
 /** Whether applying the plan causes an outage, or puts data at risk. */
-export const isHarmful = ({ down, leaveVolumes, unpins }: PlanView): boolean => Boolean(down || leaveVolumes || unpins);
+export const isHarmful = ({ down, leaveVolumes, leftData, unpins }: PlanView): boolean =>
+  Boolean(down || leaveVolumes || leftData || unpins);

@@ -32,9 +32,15 @@ export interface RequestedChange {
 
 export { Edits };
 
-/** Shows the spec that a rollback restores. */
-function RollbackTarget({ id }: { readonly id: string }) {
+/** Shows the spec that a rollback restores, and reports when another update has replaced it. */
+function RollbackTarget({ id, onOutdated }: { readonly id: string; readonly onOutdated: () => void }) {
   const { current, previous } = useSpecs(id);
+  const target = JSON.stringify(previous);
+  const first = useRef(target);
+  first.current ??= target;
+  useLayoutEffect(() => {
+    if (target !== first.current) onOutdated();
+  }, [target]);
   return previous === undefined ? null : (
     <Differences before={current} after={previous} heads={["Now", "Returns to"]} />
   );
@@ -45,6 +51,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
   const [plan, setPlan] = useState<PlanView>();
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
+  const [isOutdated, setOutdated] = useState(false);
   const [typed, setTyped] = useState("");
   const path = `/api/${kind}/${encodeURIComponent(id)}`;
   const [plans, replan] = useReducer<number, void>((n) => n + 1, 0);
@@ -78,12 +85,15 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
     }
     setBusy(false);
   };
-  const isReady = isRemoval ? !confirm || typed === confirm : plan !== undefined;
+  const isReady = isRemoval ? !confirm || typed === confirm : plan !== undefined && !isOutdated;
   return (
     <Dialog label={title} className="change" hasEdits={back !== undefined} close={close}>
       <h2>{title}</h2>
       <Edits edits={edits} />
-      {act === "rollback" && <RollbackTarget id={id} />}
+      {act === "rollback" && <RollbackTarget id={id} onOutdated={() => setOutdated(true)} />}
+      {isOutdated && !busy && (
+        <p class="bad">The service has changed since the preview. Close this dialog, and open it again.</p>
+      )}
       {plan ? <Plan plan={plan} /> : !isRemoval && !error && <p class="soft">Planning the change …</p>}
       {drains && <DrainData node={{ id, name: drains }} replan={replan} />}
       <form

@@ -61,13 +61,18 @@ function whereOf({ from, to }: PlanView["steps"][number]): string {
 }
 
 /** What a change means for a service's pin. */
-export function PinNotes({ plan: { waiting = [], unpins } }: { readonly plan: PlanView }) {
+export function PinNotes({ plan: { leftData = [], waiting = [], unpins } }: { readonly plan: PlanView }) {
   return (
     <>
       {waiting.slice(0, MAX_COLLAPSED_STEPS).map(({ task, reason }) => (
         <p key={task} class="warn">
           <b>{task}</b> keeps its present version: {reason}. It is updated when you move it afterwards, on its service's
           page or with <code>skein service move {task}</code>.
+        </p>
+      ))}
+      {leftData.slice(0, MAX_COLLAPSED_STEPS).map((text) => (
+        <p key={text} class="warn">
+          Warning: {text}.
         </p>
       ))}
       {unpins && (

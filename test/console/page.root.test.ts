@@ -164,6 +164,31 @@ test("an edit changes one field, a rollback undoes it, and a failing service sho
   await done.getByText("TaskTemplate.ContainerSpec.Env").waitFor();
 });
 
+test("an edit warns of the data that it leaves, and a rollback stops if its target changes", async () => {
+  const docker = (...args: string[]) => lab.ok("manager", "service", ...args);
+  await docker("create", "--quiet", "--name", "books", "--mount=src=books,dst=/b", "--mount=dst=/a", "skein/hello");
+  await docker("update", "--detach", "--label-add", "V=2", "books");
+  await page.goto(at(changing, "/services/books"));
+  const dialog = page.getByRole("dialog");
+  await page.getByRole("button", { name: "Edit …" }).click();
+  const mounts = page.getByLabel("Mounts");
+  await mounts.fill((await mounts.inputValue()).replace("books:", "boks:"));
+  await page.getByRole("button", { name: "Preview changes" }).click();
+  await dialog.getByText(/had at \/b stays behind in volume books/).waitFor();
+  await dialog.getByText(/the data at \/a is in an anonymous volume/).waitFor();
+  await dialog.getByRole("button", { name: "Apply anyway" }).waitFor();
+
+  await page.goto(at(changing, "/services/books"));
+  await page.getByRole("button", { name: "Roll back …" }).click();
+  await dialog.getByText("Returns to").waitFor();
+  await dialog.getByRole("status").waitFor();
+  await docker("update", "--detach", "--label-add", "V=3", "books");
+  await dialog.getByText(/has changed since the preview/).waitFor();
+  assert.ok(await dialog.getByRole("button", { name: /^Apply/ }).isDisabled());
+  await page.goto(at(changing, "/services"));
+  await docker("rm", "books");
+});
+
 test("a trace between two tasks shows where the probe or its reply is lost", async () => {
   await page.goto(at(changing, "/networks?service=pets"));
   await page.getByRole("button", { name: "pets", exact: true }).waitFor();

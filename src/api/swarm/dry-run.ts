@@ -1,8 +1,11 @@
 /** /skein/v1: dry runs of service and node updates, and tunnels to a single node's API. */
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
+import { isDesiredRunning } from "../../swarm/manager/common/tasks.ts";
 import type { Preview } from "../../swarm/types.ts";
+import { leftDataWarnings } from "../../swarm/volumes/left-data.ts";
+import { anonymousPaths } from "../../swarm/volumes/storage.ts";
 import { joinedReply } from "../forward.ts";
-import { json, type Reply } from "../http/reply.ts";
+import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { clientTunnel } from "./client-tunnels.ts";
 import { nodeSpec, nodeSpecToProto } from "./convert/node.ts";
@@ -44,8 +47,6 @@ export function planViewOf(api: SwarmApi, preview: Preview): PlanView {
   };
 }
 
-const previewReply = (api: SwarmApi, preview: Preview): Reply => json(planViewOf(api, preview) satisfies PlanView);
-
 export function planRoutes(api: SwarmApi): ApiRoute[] {
   return [
     // What an update with this service spec would do.
@@ -55,7 +56,15 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
       const { spec } = await readSpec(api, control, request, request.params.id);
       const service = findService(control, request.params.id);
       const rollback = request.query.string("rollback") === "previous";
-      return previewReply(api, control.previewService(service.id, version, spec, rollback));
+      const view = planViewOf(api, control.previewService(service.id, version, spec, rollback));
+      const next = { ...service, spec: rollback ? service.previousSpec : spec };
+      const running = control.tasks().filter((task) => task.serviceId === service.id && isDesiredRunning(task));
+      const emptied = new Set(view.counts["is replaced"] ? running.flatMap(anonymousPaths) : []);
+      const leftData = [
+        ...leftDataWarnings(service, next, control.pins()),
+        ...[...emptied].map((path) => `the data at ${path} is in an anonymous volume, which no new task gets`),
+      ];
+      return json({ ...view, ...(leftData.length > 0 && { leftData }) } satisfies PlanView);
     }),
 
     // What an update with this node spec would do.
@@ -65,7 +74,7 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
       const control = controlOf(api);
       const node = findNode(control, request.params.id);
       if (node.spec) spec.membership = node.spec.membership;
-      return previewReply(api, control.previewNode(node.id, version, spec));
+      return json(planViewOf(api, control.previewNode(node.id, version, spec)) satisfies PlanView);
     }),
 
     // Upgrades to a connection with the node's Engine API, which serves the routes marked `x-remote`.

@@ -148,6 +148,8 @@ export interface PlanView {
   }[];
   /** Number of steps of each kind that have `staysDown`; absent if there are none. */
   readonly down?: Readonly<Record<string, number>>;
+  /** The data that a service's new tasks would no longer see; absent if there is none. */
+  readonly leftData?: readonly string[];
   /** The pinned slots whose update waits until they are moved or released. `stay` includes their tasks. */
   readonly waiting?: readonly { readonly task: string; readonly reason: string }[];
   /**

@@ -1,5 +1,6 @@
 /** Builds the spec that a rollback gives a service: the release's code with the present data and size. Pure. */
 import { posix } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 import { clone, create, equals } from "@bufbuild/protobuf";
 import { type Service, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
@@ -56,6 +57,9 @@ function restoreImage(restored: ContainerSpec, present: ContainerSpec): void {
 }
 
 const mountsOf = ({ task }: ServiceSpec) => containerOf(task)?.mounts ?? [];
+
+export const haveSameMounts = (first: ServiceSpec, second: ServiceSpec): boolean =>
+  isDeepStrictEqual(mountsOf(first), mountsOf(second));
 
 const dataMountsOf = (spec: ServiceSpec | undefined): Mount[] =>
   storageOf(modelTask(create(ServiceSchema, { spec }))).flatMap(({ mount, writable }) => (writable ? mount : []));

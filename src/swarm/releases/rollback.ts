@@ -20,6 +20,7 @@ import { jobNames } from "./jobs.ts";
 import { type ReleaseRecord, type SavedService, savedSpec } from "./records.ts";
 import {
   hasData,
+  haveSameMounts,
   imageIdentity,
   isSameServiceSpec,
   restoredSpec,
@@ -165,7 +166,8 @@ export function rollbackSteps(
       const mounts = returningData(present, old);
       const isApplication = () =>
         isApplicationImage(old, savedSpecs, stateful) && isApplicationImage(present, presentSpecs, stateful);
-      if (isSameServiceSpec(spec, isHeld(service) ? present : withoutWaitsFor(present, jobs))) keep(UNCHANGED, false);
+      if (isSameServiceSpec(spec, isHeld(service) ? present : withoutWaitsFor(present, jobs)))
+        keep(haveSameMounts(old, present) ? UNCHANGED : "only its mounts differ, and a rollback keeps them", false);
       else if (!isChosen(name))
         kept.push({ name, reason: excluded.includes(name) ? "it is excluded" : "it is not named", isLeftOut: true });
       else if (named.includes(name) || (mounts.length === 0 && (!stateful.has(name) || isApplication())))
