@@ -160,4 +160,18 @@ export const failovers: Record<string, Scenario> = {
       },
     ],
   },
+  "a pinned task that had a node in the backup does not start before the nodes have reported": {
+    seed: 228223413,
+    stack: { a: { mount: "volume", stay: true } },
+    secondWorker: true,
+    steps: [
+      { do: "rejoin", host: "a", wait: 0 },
+      { do: "back up", wait: 0 },
+      { do: "move", service: "a", to: "w1", wait: 0 },
+      { fault: "power loss", host: "a", seconds: 25, wait: 20 },
+      { do: "release", hold: true, service: "a", wait: 0 },
+      { do: "run a job", service: "a", access: "replace", wait: 4 },
+      { do: "restore" },
+    ],
+  },
 };

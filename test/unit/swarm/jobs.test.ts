@@ -264,7 +264,7 @@ test("a run that was waiting in a backup of the managers does not start after th
     jobSpec(0n, { restart: { condition: ON_FAILURE }, placement: { constraints: ["node.id==n3"] } }),
   );
   await world.start(job);
-  await world.store.update((tx) => markRestored(tx, 0));
+  await world.store.update((tx) => markRestored(tx, 0, world.clock.now()));
   world.elect();
   await world.run(1_000);
   assert.deepEqual([world.wanted(job.id), world.view().last?.reason], [[], "interrupted by a restore of the managers"]);

@@ -47,7 +47,7 @@ async function setUp(t: TestContext) {
     node: (id: string) => store.view.get("node", id) ?? assert.fail(),
     warnings: () => conflictWarnings(store.view),
     async restore(random = 0) {
-      await store.update((tx) => markRestored(tx, random));
+      await store.update((tx) => markRestored(tx, random, world.clock.now()));
       world.elect();
     },
     async report(nodeId: string, ...networks: Held[]) {

@@ -39,7 +39,7 @@ async function migrated(
       tx.create("task", { ...create(TaskSchema, task), id: `t${at}`, serviceId: "s", slot: 1n });
   });
   const stateDir = mkdtempSync(join(tmpdir(), "skein-first-term-"));
-  await new FirstTerm({ stateDir, log: nullLogger }, { forks: {} } as never).prepare(store);
+  await new FirstTerm({ stateDir, clock: systemClock, log: nullLogger }, { forks: {} } as never).prepare(store);
   rmSync(stateDir, { recursive: true });
   const { view } = store;
   store.close();

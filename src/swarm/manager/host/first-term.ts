@@ -10,7 +10,7 @@ import { type ManagerOptions, restoreMarker } from "../types.ts";
 import type { ManagerPeers } from "./peers.ts";
 import type { ManagerTransport } from "./transport.ts";
 
-type Options = Pick<ManagerOptions, "stateDir" | "bootstrap" | "log">;
+type Options = Pick<ManagerOptions, "stateDir" | "bootstrap" | "clock" | "log">;
 
 interface Dependencies {
   readonly nodeId: string;
@@ -32,19 +32,19 @@ export class FirstTerm {
 
   /** Call before every term. Writes only what is still missing. */
   async prepare(store: ObjectStore): Promise<void> {
-    const { bootstrap, stateDir } = this.#options;
+    const { bootstrap, clock, stateDir } = this.#options;
     const { clusterId, forks, nodeId, peers, transport } = this.#dependencies;
     if (bootstrap && !this.#hasBegun && !store.view.get("cluster", clusterId)) {
       await createFirstObjects(store, transport.credentials, bootstrap, transport.advertisedAddr);
     }
     if (forks.isPending) {
-      await forgetOtherManagers(store, nodeId);
+      await forgetOtherManagers(store, nodeId, clock.now());
       peers.follow(store.view);
       forks.setPending(false);
     }
     await migrateBeforeTerm(store);
     if (!existsSync(restoreMarker(stateDir))) return;
-    await store.update((tx) => markRestored(tx, Math.random()));
+    await store.update((tx) => markRestored(tx, Math.random(), clock.now()));
     this.forgetRestore();
   }
 

@@ -17,7 +17,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { isOver, stateOf, isSkeinNode } from "../../common/tasks.ts";
-import { doubtCopies } from "../data/copies/awaited.ts";
+import { doubtCopies } from "../data/copies/follow.ts";
 import { doubtMoves } from "../data/moves/record.ts";
 import { hasRequestedVni, vnisOf } from "./drivers.ts";
 import { isDead } from "./state.ts";
@@ -29,9 +29,9 @@ import { doubtRuns } from "../jobs/transitions.ts";
 const skippedVnis = { min: 10_000, max: 100_000 };
 
 /** The first write to a restored store. `random` is from 0 to 1. */
-export function markRestored(tx: Transaction, random: number): void {
+export function markRestored(tx: Transaction, random: number, wall: number): void {
   doubtMoves(tx);
-  doubtCopies(tx);
+  doubtCopies(tx, wall);
   doubtRuns(tx);
   for (const node of tx.all("node")) {
     const holdings = create(HoldingsSchema, { awaited: isSkeinNode(node), networks: node.holdings?.networks ?? [] });

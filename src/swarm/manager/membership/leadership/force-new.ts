@@ -3,13 +3,13 @@
 import { create } from "@bufbuild/protobuf";
 import { NodeRole, NodeStatus_State, NodeStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import type { ObjectStore } from "../../../store/store.ts";
-import { doubtCopies } from "../../deciding/data/copies/awaited.ts";
+import { doubtCopies } from "../../deciding/data/copies/follow.ts";
 import { doubtMoves } from "../../deciding/data/moves/record.ts";
 
-export async function forgetOtherManagers(store: ObjectStore, self: string): Promise<void> {
+export async function forgetOtherManagers(store: ObjectStore, self: string, wall: number): Promise<void> {
   await store.update((tx) => {
     doubtMoves(tx);
-    doubtCopies(tx);
+    doubtCopies(tx, wall);
     for (const node of tx.all("node")) {
       if (node.id === self || (node.role !== NodeRole.MANAGER && !node.managerStatus)) continue;
       const next = { ...node, role: NodeRole.WORKER };

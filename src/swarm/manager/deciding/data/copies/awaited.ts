@@ -4,15 +4,8 @@
  */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../../../store/memory.ts";
-import type { Transaction } from "../../../../store/transaction.ts";
 import { reportsCopies } from "../../../../volumes/copies.ts";
 import { isLost } from "../../../common/tasks.ts";
-import { allPins } from "../pins/records.ts";
-
-export function doubtCopies(tx: Transaction): void {
-  if (allPins(tx).length === 0) return;
-  for (const node of tx.all("node")) tx.update("node", { ...node, copiesAwaited: true });
-}
 
 /** Whether the node's report is still awaited. A node that is down is not waited for, because it may never return. */
 export const isAwaited = (node: Node | undefined): boolean =>

@@ -5,6 +5,7 @@
  */
 import { equals } from "@bufbuild/protobuf";
 import { type Node, type VolumePin, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nodeNameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
@@ -13,7 +14,7 @@ import { storageName } from "../../../../volumes/storage.ts";
 import { evict } from "../../orchestrator/evict.ts";
 import { stays } from "../pins/pinned.ts";
 import { pinnedSources, placeOfPin, placeOfTask } from "../pins/pins.ts";
-import { isDesiredRunning, isLost, isOnNode } from "../../../common/tasks.ts";
+import { isDesiredRunning, isLost, isOnNode, stateOf } from "../../../common/tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { writePins, allPins } from "../pins/records.ts";
 import { awaitedNode } from "./awaited.ts";
@@ -108,5 +109,18 @@ export function relocatePins(tx: Transaction, pins: readonly VolumePin[], wall: 
       if (placeOfTask(task, tx) !== placeOfPin(pin) || !pinnedSources(task).includes(pin.source)) continue;
       evict(tx, task, "eviction", wall, `the current copy of ${storageName(pin.source)} is on another node`);
     }
+  }
+}
+
+/** Makes pinned slots wait for the nodes' reports (`awaited.ts`), after the store has lost writes. */
+export function doubtCopies(tx: Transaction, wall: number): void {
+  if (allPins(tx).length === 0) return;
+  for (const node of tx.all("node")) tx.update("node", { ...node, copiesAwaited: true });
+  // Only the scheduler waits, so a task that already has a node could still start there, on an earlier copy.
+  for (const task of tx.all("task")) {
+    const service = tx.get("service", task.serviceId);
+    const isYetToRun = isDesiredRunning(task) && isOnNode(task) && stateOf(task) < TaskState.RUNNING;
+    if (!service || !stays(service) || !isYetToRun) continue;
+    evict(tx, task, "volume move", wall, "the managers were restored before it ran");
   }
 }
