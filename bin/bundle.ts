@@ -86,7 +86,7 @@ const nodeBundle = {
   bundle: true,
   platform: "node",
   format: "esm",
-  target: "node24",
+  target: "node26",
   // It locates its shared library relative to its own files.
   external: ["koffi"],
   // Identifiers are not minified, to keep stack traces readable.

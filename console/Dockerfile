@@ -1,5 +1,5 @@
 # The team console as a container image (see docs/reference/console.md). Run bin/build first to create dist/console.
-ARG BASE=node:24-slim
+ARG BASE=node:26-slim
 ARG CLI=docker:28-cli
 FROM ${CLI} AS cli
 FROM ${BASE}

@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 45
     # The set-up is written for Debian. The lab creates namespaces and cgroups, and its overlay mounts need a volume.
     container:
-      image: node:22-bookworm
+      image: node:26-bookworm
       options: --privileged --init --cgroupns=host
       volumes: [/var/lib/skein, /tmp, "/lib/modules:/lib/modules:ro"]
     steps:
@@ -46,7 +46,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: node:22-bookworm
+      image: node:26-bookworm
       options: --privileged --init --cgroupns=host
       volumes: [/var/lib/skein, /tmp, "/lib/modules:/lib/modules:ro"]
     steps:
@@ -63,7 +63,7 @@ jobs:
     needs: [test, start, integration]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    container: node:22-bookworm
+    container: node:26-bookworm
     steps:
       - uses: actions/checkout@v5
         with:

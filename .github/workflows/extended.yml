@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: node:22-bookworm
+      image: node:26-bookworm
       options: --privileged --init --cgroupns=host
       volumes: [/var/lib/skein, /tmp, "/lib/modules:/lib/modules:ro"]
     steps:

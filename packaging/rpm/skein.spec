@@ -10,7 +10,7 @@ Summary: Container engine with Docker's swarm mode and overlay networks
 License: Apache-2.0 and others
 AutoReqProv: no
 Requires: libc.so.6(GLIBC_2.34)(64bit), libstdc++.so.6()(64bit), libseccomp.so.2()(64bit), libcap.so.2()(64bit)
-Requires: libsystemd.so.0()(64bit), ca-certificates, findutils, tar, /usr/bin/mount, /usr/bin/unshare, /usr/sbin/groupadd
+Requires: libatomic.so.1()(64bit), libsystemd.so.0()(64bit), ca-certificates, findutils, tar, /usr/bin/mount, /usr/bin/unshare, /usr/sbin/groupadd
 Recommends: procps-ng, logrotate, git-core
 
 %description

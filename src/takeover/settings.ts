@@ -139,7 +139,7 @@ export function planSettings(docker: DockerSettings, skein: Skein): SettingsPlan
   // Some settings are valid only with others, so those that fail are tried again until none is added.
   const added = rejection(() => configWith(Object.keys(additions))) ? [] : Object.keys(additions);
   const waiting = () => Object.keys(additions).filter((key) => !added.includes(key));
-  for (let count = -1; count < added.length; ) {
+  for (let count = -1; count < added.length;) {
     count = added.length;
     for (const key of waiting()) if (!rejection(() => configWith([...added, key]))) added.push(key);
   }

@@ -139,7 +139,7 @@ async function runSeed(t: TestContext, lab: TestLab, nemesis: Nemesis, workload:
   const dice = newDice();
   const recoveries: number[] = [];
   try {
-    for (const end = now() + seconds * 1_000; now() < end; ) {
+    for (const end = now() + seconds * 1_000; now() < end;) {
       await nemesis.round();
       // In the other rounds the next fault hits a swarm that is still recovering.
       if (dice.next() < 0.5) recoveries.push(await assertLive(workload, hosts, dice));

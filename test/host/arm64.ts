@@ -15,7 +15,7 @@ import { emulation } from "../vm/emulation.ts";
 
 const TIMEOUT_MS = 3_600_000;
 const tools =
-  "dash coreutils findutils grep tar util-linux mount kmod busybox-static libstdc++6 libseccomp2 libcap2 libsystemd0";
+  "dash coreutils findutils grep tar util-linux mount kmod busybox-static libstdc++6 libatomic1 libseccomp2 libcap2 libsystemd0";
 
 /** Base tools and the kernel, unpacked without running their scripts. */
 function baseSystem(): string {

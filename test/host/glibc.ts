@@ -14,7 +14,7 @@ import { builtPackage, root } from "../support/package.ts";
 const SYSROOT = "https://conda.anaconda.org/conda-forge/noarch/sysroot_linux-64-2.34-h087de78_3.conda";
 const SYSROOT_SHA256 = "08c50c314b331730eeb8f87c39a45e5426a5463e078392ab283e2552d753443e";
 /** The base libraries that the release leaves to the host, from Debian 11: they need only glibc 2.31. */
-const base = ["dash", "coreutils", "libstdc++6", "libseccomp2", "libcap2", "libsystemd0"];
+const base = ["dash", "coreutils", "libstdc++6", "libatomic1", "libseccomp2", "libcap2", "libsystemd0"];
 
 const dir = mkdtempSync(join(tmpdir(), "skein-glibc-"));
 after(() => rmSync(dir, { recursive: true, force: true }));

@@ -7,6 +7,7 @@ import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } fr
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
+import { librariesIn } from "../../src/lab/image/packages.ts";
 import { outputOf } from "../../packaging/debian-archive.ts";
 import { bundledDir } from "../../src/base/process/programs.ts";
 import { Dockerd } from "../interop/support/dockerd.ts";
@@ -134,8 +135,13 @@ test("the console's image serves its page and has a working docker CLI", async (
   mkdirSync(join(dir, "bin"));
   cpSync(process.execPath, join(dir, "bin/node"));
   cpSync(join(bundledDir(), "docker"), join(dir, "bin/docker"));
-  for (const [program, tag] of Object.entries({ node: "node:24-slim", docker: "docker:28-cli" })) {
-    writeFileSync(join(dir, "bin/Dockerfile"), `FROM debian:12-slim\nCOPY ${program} /usr/local/bin/\n`);
+  const atomic = (await librariesIn("/", process.execPath)).find((path) => path.includes("libatomic"));
+  cpSync(`/${atomic}`, join(dir, "bin/libatomic.so.1"), { dereference: true });
+  for (const [program, tag] of Object.entries({ node: "node:26-slim", docker: "docker:28-cli" })) {
+    writeFileSync(
+      join(dir, "bin/Dockerfile"),
+      `FROM debian:12-slim\nCOPY ${program} /usr/local/bin/\nCOPY libatomic.so.1 /usr/lib/\n`,
+    );
     sh(`docker build -t ${tag} ${dir}/bin`);
   }
   sh("bin/build && docker build -t skein-console -f console/Dockerfile .");

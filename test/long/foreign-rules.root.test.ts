@@ -206,7 +206,7 @@ for (const seed of seedRange(40, 40)) {
     const next = random(seed);
     const choose: Choose = (...items) => items[next(items.length)] as (typeof items)[number];
     // A fault that misses the connection is checked too, and another is drawn.
-    for (let fails = false; !fails; ) {
+    for (let fails = false; !fails;) {
       const { from, to, points } = choose(...paths);
       const [place, role] = choose(...points);
       const kinds = role === "link" ? [rule, translation] : [rule, route, translation];

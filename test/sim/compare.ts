@@ -1,6 +1,7 @@
 /** Checks what only a comparison of several runs can show. Each scenario runs under all invariants as well. */
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import type * as fc from "fast-check";
+import { sampled } from "./explore.ts";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isSameVersion, isUp, isWanted, type Observer } from "./invariants/observer.ts";
 import { isFinal, isOutdated, releaseIn } from "./invariants/specs.ts";
@@ -66,11 +67,10 @@ export async function compareRuns(scenario: Scenario): Promise<Violation | undef
 const scenariosOf = (seed: number): fc.Arbitrary<Scenario> =>
   settledScenarios.map((fields) => JSON.parse(JSON.stringify({ seed, ...fields })));
 
-export const settledScenarioOf = (seed: number): Scenario =>
-  fc.sample(scenariosOf(seed), { seed, numRuns: 1, unbiased: true })[0] as Scenario;
+export const settledScenarioOf = (seed: number): Promise<Scenario> => sampled(scenariosOf(seed), seed);
 
 export async function checkComparison(seed: number): Promise<void> {
-  const scenario = settledScenarioOf(seed);
+  const scenario = await settledScenarioOf(seed);
   const violation = await compareRuns(scenario);
   if (violation) assert.fail(`seed ${seed}, ${violation.invariant}: ${violation.message}\n${JSON.stringify(scenario)}`);
 }

@@ -148,7 +148,9 @@ const { compareRuns, settledScenarioOf } = await import("./compare.ts");
 async function play(seed: number, active: string) {
   run = { active, at: 0, uses: 0, reached: new Set() };
   const violation =
-    seed < 0 ? await compareRuns(settledScenarioOf(-seed)) : (await simulate(scenarioOf(seed))).violations[0];
+    seed < 0
+      ? await compareRuns(await settledScenarioOf(-seed))
+      : (await simulate(await scenarioOf(seed))).violations[0];
   return { invariant: violation?.invariant, reached: run.reached };
 }
 

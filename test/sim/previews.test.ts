@@ -150,7 +150,7 @@ test("the preview of a drain does not send a task to a tombstone", async () => {
 test("in generated scenarios, each preview agrees with the outcome", async () => {
   let compared = 0;
   for (const seed of seedRange(SEEDS, LONG_SEEDS)) {
-    const scenario = scenarioOf(seed);
+    const scenario = await scenarioOf(seed);
     const steps = [...scenario.steps, ...onEveryHost("change zone"), ...onEveryHost("activate")];
     compared += await compare({ ...scenario, steps });
   }

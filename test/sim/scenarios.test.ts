@@ -15,12 +15,12 @@ test("a seed gives the same event log in a new process, whatever ran before it",
     import { scenarioOf } from "./explore.ts";
     import { simulate } from "./simulate.ts";
     const logs = {};
-    for (const seed of [${seeds.toReversed()}]) logs[seed] = (await simulate(scenarioOf(seed))).log;
+    for (const seed of [${seeds.toReversed()}]) logs[seed] = (await simulate((await scenarioOf(seed)))).log;
     console.log(JSON.stringify(logs));`;
   const options = { cwd: import.meta.dirname, input: script, encoding: "utf8", maxBuffer: 2 ** 28 } as const;
   const logs = JSON.parse(execFileSync(process.execPath, ["--input-type=module"], options));
-  for (const seed of seeds) assert.deepEqual((await simulate(scenarioOf(seed))).log, logs[seed], `seed ${seed}`);
-  assert.notDeepEqual((await simulate({ ...scenarioOf(1), seed: 2 })).log, logs[1]);
+  for (const seed of seeds) assert.deepEqual((await simulate(await scenarioOf(seed))).log, logs[seed], `seed ${seed}`);
+  assert.notDeepEqual((await simulate({ ...(await scenarioOf(1)), seed: 2 })).log, logs[1]);
 });
 
 test("invariants use none of the product's code", () => {

@@ -26,7 +26,7 @@ function withStops(scenario: Scenario): Scenario {
 }
 
 test("generated scenarios with stops keep every invariant", async () => {
-  for (const seed of seedRange(20, 300)) await checkScenario(withStops(scenarioOf(seed)));
+  for (const seed of seedRange(20, 300)) await checkScenario(withStops(await scenarioOf(seed)));
 });
 
 test("a stopped database is moved without an error, and then starts on its new node", () =>

@@ -32,7 +32,8 @@ const sourcesOf = (debian: string) =>
     .map((suite) => `deb http://deb.debian.org/debian ${suite} main\n`)
     .concat(`deb http://deb.debian.org/debian-security ${debian}-security main\n`)
     .join("");
-const included = "systemd,systemd-sysv,dbus,iproute2,ca-certificates,procps,less,netbase,ifupdown,busybox-static";
+const included =
+  "systemd,systemd-sysv,dbus,iproute2,ca-certificates,procps,less,netbase,ifupdown,busybox-static,libatomic1";
 /** The dependencies of Skein's earlier packages, and other software that hosts commonly run. */
 const cached = "libnftables1 containerd runc crun tini systemd-resolved firewalld docker.io needrestart rpm";
 

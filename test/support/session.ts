@@ -12,7 +12,7 @@ export class Session implements Disposable {
 
   private constructor(socket: Socket) {
     this.#socket = socket;
-    socket.on("data", (chunk) => {
+    socket.on("data", (chunk: Buffer) => {
       this.#raw = Buffer.concat([this.#raw, chunk]);
       const end = this.#head === undefined ? this.#raw.indexOf("\r\n\r\n") : -1;
       if (end < 0) return;

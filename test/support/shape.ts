@@ -52,7 +52,7 @@ export function differences(theirs: Shape, ours: Shape): string[] {
   const out: string[] = [];
   // A missing or empty value has no children to compare.
   const hidden = (shape: Shape, path: string): boolean => {
-    for (let at = path; ; ) {
+    for (let at = path; ;) {
       const cut = Math.max(at.lastIndexOf("."), at.endsWith("[]") ? at.length - 2 : -1);
       if (cut <= 0) return false;
       at = at.slice(0, cut);

@@ -79,7 +79,7 @@ const isPathProbe = (packet: Buffer): boolean =>
 /** Walks a pcap file of Ethernet frames. */
 export function search(pcap: Buffer, marker: Buffer): Found {
   let [packets, esp, wireguard, clear, marked] = [0, 0, 0, 0, 0];
-  for (let at = 24; at + 16 <= pcap.length; ) {
+  for (let at = 24; at + 16 <= pcap.length;) {
     const length = pcap.readUInt32LE(at + 8);
     const frame = pcap.subarray(at + 16, at + 16 + length);
     at += 16 + length;

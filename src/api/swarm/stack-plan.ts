@@ -42,7 +42,7 @@ const problemText = (subject: string, error: unknown): string => `${subject}: ${
 export async function rehearseSpecs(api: SwarmApi, draft: ControlApi, specs: readonly ServiceSpec[]) {
   const previews = new Map<string, PlanView | undefined>();
   const problems = new Map<string, string>();
-  for (let accepted = -1; accepted < previews.size; ) {
+  for (let accepted = -1; accepted < previews.size;) {
     accepted = previews.size;
     for (const spec of passwordsFirst(specs, ({ annotations }) => annotations?.labels)) {
       const name = spec.annotations?.name ?? "";

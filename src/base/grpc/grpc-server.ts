@@ -2,6 +2,7 @@
  * Typed gRPC handlers from a service descriptor. Requests are decoded here instead of in grpc-js, so that a malformed
  * one fails like a handler error: with a status and an entry in the server's log.
  */
+import type { Readable } from "node:stream";
 import {
   create,
   type DescMessage,
@@ -208,15 +209,16 @@ function add(
   server.addService(definition as unknown as grpc.ServiceDefinition, implementation);
 }
 
-async function* decoded(messages: AsyncIterable<Buffer>, decode: Served["decode"]): AsyncIterable<unknown> {
-  for await (const bytes of messages) yield decode(bytes);
+async function* decoded(call: Readable, decode: Served["decode"]): AsyncIterable<unknown> {
+  // By default the last request would destroy the call, which still carries the responses.
+  for await (const bytes of call.iterator({ destroyOnReturn: false })) yield decode(bytes);
 }
 
 function serve({ decode, fail, handler, kind, reply }: Served): grpc.UntypedHandleCall {
   const input = (call: unknown) =>
     kind === "unary" || kind === "server_streaming"
       ? decode((call as { request: Buffer }).request)
-      : decoded(call as AsyncIterable<Buffer>, decode);
+      : decoded(call as Readable, decode);
   if (kind === "unary" || kind === "client_streaming") {
     return ((call: RawCall, callback: (error: unknown, value?: unknown) => void) => {
       const context = contextOf(call);

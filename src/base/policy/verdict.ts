@@ -31,8 +31,7 @@ export const serviceSubject = (name: string, labels: Labels = {}): PolicySubject
 
 /** "other" stands for IP protocols without ports, which only a rule for all ports allows. */
 export type PolicyPort =
-  | { readonly protocol: PolicyProtocol; readonly port: number }
-  | { readonly protocol: "ping" | "other" };
+  { readonly protocol: PolicyProtocol; readonly port: number } | { readonly protocol: "ping" | "other" };
 
 /** A connection over an overlay network, which the callee's `from` labels decide. */
 export interface OverlayCall {

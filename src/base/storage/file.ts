@@ -205,7 +205,7 @@ const BLOCK = 256 * 1024;
 
 /** Reads an open file in blocks and leaves it open, which a Node stream does not guarantee after an error. */
 export function* blocksOf(fd: number): Generator<Buffer> {
-  for (let at = 0; ; ) {
+  for (let at = 0; ;) {
     const block = Buffer.allocUnsafe(BLOCK);
     const got = readSync(fd, block, 0, BLOCK, at);
     if (got === 0) return;

@@ -39,7 +39,7 @@ export function removeTree(path: string | Buffer): void {
   const failure = attempt(() => unlinkNow(typeof path === "string" ? resolve(path) : path));
   if (!failure || errnoOf(failure) === "ENOENT") return;
   const walk = removal(path);
-  for (let step = walk.next(); !step.done; ) {
+  for (let step = walk.next(); !step.done;) {
     const job = step.value;
     step = walk.next(
       attempt(() => ("list" in job ? job.take(readdirSync(job.list, "latin1")) : unlinkNow(job.unlink))),
@@ -72,7 +72,7 @@ const unlinkNow = (path: PathLike): void => void closeLast(unlinkHeld(path));
 export async function removeTreeLater(path: string): Promise<void> {
   const walk = removal(path);
   const maybeYield = createYielder();
-  for (let step = walk.next(); !step.done; ) {
+  for (let step = walk.next(); !step.done;) {
     await maybeYield();
     let failure: unknown;
     try {

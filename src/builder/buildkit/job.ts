@@ -64,7 +64,7 @@ export class SolveJob {
   /** Streams all status updates of the build from its start. */
   async *status(signal: AbortSignal): AsyncGenerator<StatusResponse> {
     const gone = new Promise<void>((resolve) => signal.addEventListener("abort", () => resolve(), { once: true }));
-    for (let at = 0; !signal.aborted; ) {
+    for (let at = 0; !signal.aborted;) {
       const line = this.#history[at];
       if (line) {
         at++;

@@ -82,7 +82,7 @@ export function readDockerfile(source: string): Dockerfile {
   const goesOn = continuation(token);
   const instructions: Instruction[] = [];
   const warnings: { text: string; line: number }[] = [];
-  for (let at = 0; at < lines.length; ) {
+  for (let at = 0; at < lines.length;) {
     const first = at + 1;
     let line = (lines[at++] ?? "").replace(/\r$/, "").trimStart();
     if (line === "" || line.startsWith("#")) continue;

@@ -16,7 +16,8 @@ const installCommands: Record<string, string> = {
     set -- install -qq --reinstall --no-remove --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0
     apt-get "$@" --download-only "$file" || apt-get -qq update
     apt-get "$@" -o Dpkg::Options::=--force-confold "$file"`,
-  rpm: 'rpm -U --force "$file"',
+  rpm: `rpm -q --whatprovides 'libatomic.so.1()(64bit)' || dnf -qy install libatomic
+    rpm -U --force "$file"`,
   tar: 'tar -xf "$file" && set -- ./skein-*/install && "$1"',
 };
 

@@ -51,8 +51,7 @@ export interface WatchRows {
 
 /** A flow of the flow log, or the row `status`. */
 export type FlowRow =
-  | (Flow & { readonly id: string })
-  | ({ readonly id: "status" } & Pick<FlowReport, "lost" | "warnings">);
+  (Flow & { readonly id: string }) | ({ readonly id: "status" } & Pick<FlowReport, "lost" | "warnings">);
 
 /** The current traffic between a service's containers and one group of peers. */
 export interface TrafficRow {

@@ -262,7 +262,7 @@ async function writeFile(fd: number, { pieces, size }: TarHeader, stream: TarEnt
   let piece = rest?.pop();
   let written = 0;
   for await (const chunk of stream) {
-    for (let done = 0; done < chunk.length; ) {
+    for (let done = 0; done < chunk.length;) {
       const length = piece ? Math.min(piece.length - written, chunk.length - done) : chunk.length - done;
       const count = writeSync(fd, chunk, done, length, piece ? piece.offset + written : null);
       done += count;

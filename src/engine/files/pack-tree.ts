@@ -130,7 +130,7 @@ function createLinkTable(): (file: HeldFile, path: Raw) => Raw | undefined {
 async function* readContent(file: HeldFile, size: number): AsyncGenerator<Buffer> {
   const fd = await file.openContent();
   try {
-    for (let left = size; left > 0; ) {
+    for (let left = size; left > 0;) {
       const chunk = Buffer.allocUnsafe(Math.min(left, CHUNK_BYTES));
       const count =
         size <= SMALL_BYTES ? readSync(fd, chunk) : (await readLater(fd, chunk, 0, chunk.length, null)).bytesRead;

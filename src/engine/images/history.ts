@@ -23,7 +23,7 @@ export function historyOf(image: Image, find: (id: string) => Image | undefined)
     Comment: step.comment ?? "",
   }));
   let from: Image | undefined = image;
-  for (let last = entries.length; from && last > 0; ) {
+  for (let last = entries.length; from && last > 0;) {
     const entry = entries[last - 1];
     const tags = tagsOf(from);
     if (entry) Object.assign(entry, { Id: from.id, Tags: tags.length > 0 ? tags : null });

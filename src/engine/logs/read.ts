@@ -93,8 +93,7 @@ async function decompress(file: LogFile, path: string): Promise<LogFile> {
   const fd = openSync(place, "wx+", 0o600);
   unlinkSync(place);
   await pipeline(Readable.from(blocksOf(file.fd)), createGunzip(), async (plain: AsyncIterable<Buffer>) => {
-    for await (const chunk of paced(plain))
-      for (let done = 0; done < chunk.length; ) done += writeSync(fd, chunk, done);
+    for await (const chunk of paced(plain)) for (let done = 0; done < chunk.length;) done += writeSync(fd, chunk, done);
   }).catch((error) => {
     // A truncated archive yields what can be read. Other errors, such as a full disk, must not pass for a short file.
     if (errnoOf(error)?.startsWith("Z_")) return;

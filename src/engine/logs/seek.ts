@@ -13,7 +13,7 @@ export async function startOfTail(file: LogFile, count: number): Promise<{ start
   const maybeYield = createBulkYielder();
   const block = Buffer.alloc(BLOCK);
   let missing = count;
-  for (let at = file.size; at > 0; ) {
+  for (let at = file.size; at > 0;) {
     await maybeYield();
     const from = Math.max(0, at - BLOCK);
     const got = readSync(file.fd, block, 0, at - from, from);
@@ -33,7 +33,7 @@ export async function startOfTail(file: LogFile, count: number): Promise<{ start
  */
 export function startOfTime(file: LogFile, since: number): number {
   let start = 0;
-  for (let end = file.size; end - start > BLOCK; ) {
+  for (let end = file.size; end - start > BLOCK;) {
     const middle = start + Math.floor((end - start) / 2);
     const line = lineAfter(file, middle);
     if (line && line.time < since) start = line.start;
@@ -50,7 +50,7 @@ export const beginsBefore = (file: LogFile, since: number): boolean =>
 function lineAfter(file: LogFile, offset: number): { start: number; time: number } | undefined {
   let text: Buffer = Buffer.alloc(0);
   const begin = Math.max(0, offset);
-  for (let at = begin; at < file.size; ) {
+  for (let at = begin; at < file.size;) {
     const block = Buffer.alloc(Math.min(BLOCK, file.size - at));
     const got = readSync(file.fd, block, 0, block.length, at);
     if (got === 0) return undefined;

@@ -138,7 +138,7 @@ export class ManagedPlugin implements ManagedDriver {
     const exited = new AbortController();
     void process.exit.then(() => exited.abort());
     const either = AbortSignal.any([limit.signal, exited.signal]);
-    for (const backoff = new Backoff(clock, connectBackoff); !either.aborted; ) {
+    for (const backoff = new Backoff(clock, connectBackoff); !either.aborted;) {
       const socket = await dialPlugin(this.address, either).catch(() => backoff.wait(either).catch(() => {}));
       socket?.destroy();
       if (socket) return true;

@@ -3,15 +3,7 @@ import { conflict } from "../../base/errors.ts";
 
 export type Status = "created" | "running" | "paused" | "restarting" | "exited" | "removing" | "dead";
 export type Transition =
-  | "start"
-  | "startFailed"
-  | "pause"
-  | "unpause"
-  | "exit"
-  | "exitToRestart"
-  | "boot"
-  | "cancelRestart"
-  | "remove";
+  "start" | "startFailed" | "pause" | "unpause" | "exit" | "exitToRestart" | "boot" | "cancelRestart" | "remove";
 
 /**
  *   created ──start──▶ running ──exit──▶ exited ──start──▶ running

@@ -168,7 +168,7 @@ async function drain(
   }
 
   while (elapsed() < briefMs && isRunning()) await sleep(clock, Math.min(SLOW_POLL_MS, briefMs - elapsed()), signal);
-  for (let quiet = 0; isRunning(); ) {
+  for (let quiet = 0; isRunning();) {
     const leftMs = limitMs() - elapsed();
     if (leftMs <= 0) return;
     quiet = elapsed() < cachedMs || network.busyConnections(id) > 0 ? 0 : quiet + 1;

@@ -38,7 +38,7 @@ export function lzwDecode(input: Uint8Array, limit: number): Buffer {
   /** Writes the string of `code` so that it ends at `stop`; returns its first byte. */
   const expand = (code: number, stop: number): number => {
     let c = code;
-    for (let i = stop; ; ) {
+    for (let i = stop; ;) {
       out[--i] = suffix[c] ?? 0;
       if (c < 256) return c;
       c = prefix[c] ?? 0;

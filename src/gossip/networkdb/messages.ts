@@ -85,13 +85,7 @@ export interface TableMessage {
 }
 
 export type DbMessage =
-  | NodeMessage
-  | NetworkMessage
-  | TableMessage
-  | PushPullMessage
-  | BulkSync
-  | Compound
-  | DirectMessage;
+  NodeMessage | NetworkMessage | TableMessage | PushPullMessage | BulkSync | Compound | DirectMessage;
 
 const tableType = {
   create: TableEventType.CREATE,

@@ -38,7 +38,7 @@ const valueAt = (message: Buffer, at: number): Buffer => message.subarray(at + 4
 function offsetsIn(message: Buffer, parent?: number): number[] {
   const end = parent === undefined ? message.readUInt32LE() : parent + message.readUInt16LE(parent);
   const offsets: number[] = [];
-  for (let at = parent === undefined ? ATTRIBUTES_START : parent + 4; at + 4 <= end; ) {
+  for (let at = parent === undefined ? ATTRIBUTES_START : parent + 4; at + 4 <= end;) {
     offsets.push(at);
     at += Math.max(4, (message.readUInt16LE(at) + 3) & ~3);
   }

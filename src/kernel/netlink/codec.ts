@@ -168,7 +168,7 @@ const valueAt = (bytes: Buffer, at: number): Buffer => bytes.subarray(at + 4, at
 function offsetsIn(bytes: Buffer, from: number): number[] {
   const offsets: number[] = [];
   const end = bytes.length;
-  for (let at = from; at + 4 <= end; ) {
+  for (let at = from; at + 4 <= end;) {
     const length = u16At(bytes, at);
     if (length < 4 || at + length > end) break;
     offsets.push(at);

@@ -138,7 +138,7 @@ export class NetlinkSocket implements Disposable {
     const last = this.#seq;
     libc.send(this.#fd, Buffer.concat([first, ...parts, finish(end, 0)]));
     let problem: KernelError | undefined;
-    for (let seq = began; seq !== last; ) {
+    for (let seq = began; seq !== last;) {
       const message = this.#pending.shift() ?? this.#receive(operation);
       if (message?.type !== NLMSG_ERROR || (message.seq - began) >>> 0 > (last - began) >>> 0) continue;
       const errno = -message.body.readInt32LE();

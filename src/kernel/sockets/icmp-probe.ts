@@ -142,7 +142,7 @@ export function echoSocket(ends: Pick<EchoOptions, "from" | "to" | "ns" | "tag">
       const head = Buffer.alloc(MAX_IP_HEADER + ICMP_HEADER);
       const seen = { requests: 0, replies: [] as number[] };
       // A pending ICMP error fails one read even if packets are queued, so reading stops only at the second failure.
-      for (let failures = 0; failures < 2; ) {
+      for (let failures = 0; failures < 2;) {
         const length = received(fd, head, MSG_TRUNC);
         const type = head[family === 4 ? ((head[0] ?? 0) & 15) * 4 : 0];
         if (length < 0) failures++;

@@ -67,7 +67,7 @@ export class GratuitousArp {
   ): Promise<void> {
     const { clock, namespaces } = this.#core;
     const { times, pauseMs } = advertisingOf(spec.options);
-    for (let sent = 0, polls = 0; sent < times && polls < CARRIER_POLLS; ) {
+    for (let sent = 0, polls = 0; sent < times && polls < CARRIER_POLLS;) {
       const open = sandbox.endpoints.includes(endpoint) ? namespaces.find(sandboxKey(sandbox.id)) : undefined;
       const link = open?.rtnl.link(endpoint.ifName);
       if (!open?.ns || !link) return;

@@ -71,7 +71,7 @@ function sideOf(fd: number, pair: ProxiedConnection): Side {
 /** Copies the available data from one side to the other. */
 export function pump(from: Side): PairState {
   const to = from.other;
-  for (let carried = 0; ; ) {
+  for (let carried = 0; ;) {
     if (from.rest) {
       if (!to.writable) return "waiting";
       const sent = epoll.transmit(to.fd, from.rest, from.rest.length);

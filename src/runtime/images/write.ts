@@ -214,7 +214,7 @@ async function* pieces(source: Source, size: number): AsyncGenerator<Pieces> {
   let parts: Uint8Array[] = [];
   let length = 0;
   for await (const bytes of source) {
-    for (let from = 0; from < bytes.length; ) {
+    for (let from = 0; from < bytes.length;) {
       const part = bytes.subarray(from, from + size - length);
       parts.push(part);
       length += part.length;

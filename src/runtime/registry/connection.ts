@@ -162,7 +162,7 @@ export class RegistryConnection {
       return await this.#send(url, { ...request, authorizeRedirect }, sent);
     };
     const retries = { ...this.#retries, ...request.retries, ...(request.signal && { signal: request.signal }) };
-    for (const answered = new Set<RegistryAuthorizer>(); ; ) {
+    for (const answered = new Set<RegistryAuthorizer>(); ;) {
       const response = await retryRequest(attempt, retries);
       const authorizer = this.#isChallenge(response) ? this.#authorizer : this.#anonymousFor(request, response);
       if (!authorizer || answered.has(authorizer) || answered.size === MAX_CHALLENGES) return response;

@@ -29,7 +29,7 @@ export class Bytes {
   async exactly(length: number): Promise<Buffer | undefined> {
     if (length <= this.#held.length) return this.#take(length);
     const parts: Buffer[] = [];
-    for (let left = length; left > 0; ) {
+    for (let left = length; left > 0;) {
       const part = await this.some(left);
       if (!part && parts.length === 0) return undefined;
       if (!part) throw invalid("invalid archive: unexpected end of data");

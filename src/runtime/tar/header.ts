@@ -4,14 +4,7 @@ import { invalid } from "../../base/errors.ts";
 export const BLOCK = 512;
 
 export type EntryType =
-  | "file"
-  | "contiguous-file"
-  | "link"
-  | "symlink"
-  | "character-device"
-  | "block-device"
-  | "directory"
-  | "fifo";
+  "file" | "contiguous-file" | "link" | "symlink" | "character-device" | "block-device" | "directory" | "fifo";
 
 /** A header before extended headers are applied. */
 export interface RawHeader {

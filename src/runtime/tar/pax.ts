@@ -8,7 +8,7 @@ const bad = () => invalid("invalid tar header: malformed extended records");
 /** Preserves order and duplicates, because GNU's oldest sparse format repeats its keys for each extent. */
 export function paxRecords(data: Buffer): PaxRecord[] {
   const records: PaxRecord[] = [];
-  for (let rest = data; rest.length > 0; ) {
+  for (let rest = data; rest.length > 0;) {
     const space = rest.subarray(0, 12).indexOf(0x20);
     const digits = rest.subarray(0, Math.max(0, space)).toString("latin1");
     const length = Number(digits);

@@ -68,7 +68,7 @@ export async function oldSparse(
     }
   };
   take(header, 386, 4);
-  for (let more = header[482] === 1; more; ) {
+  for (let more = header[482] === 1; more;) {
     if (numbers.length > 2 * MAX_PIECES) throw bad("too many pieces");
     const block = await next();
     take(block, 0, 21);

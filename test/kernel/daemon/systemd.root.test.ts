@@ -58,7 +58,7 @@ test("the watchdog is pinged from readiness until the exit, if the unit has one"
   const pingsWithin = async (ms: number) => {
     await clock.advance(ms);
     const buffer = Buffer.alloc(512);
-    for (let pings = 0; ; ) {
+    for (let pings = 0; ;) {
       try {
         if (buffer.toString("utf8", 0, libc.recv(fd, buffer)) === "WATCHDOG=1") pings++;
       } catch (error) {

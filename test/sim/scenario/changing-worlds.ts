@@ -1,5 +1,5 @@
 /** Generates rollouts of service `a`, while the world that decides which of its versions work changes. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
 import { oneOf, sometimes, stayLabel, weighted, yes } from "./choices.ts";
 import { stories } from "./stories.ts";

@@ -1,5 +1,5 @@
 /** The building blocks of the generators. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 export const oneOf = fc.constantFrom;
 export const yes = fc.constant(true);

@@ -1,5 +1,5 @@
 /** Generates what people do every day with services that have volumes, and mostly no label. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
 import { oneOf, sometimes, weighted, yes } from "./choices.ts";
 import type { Step } from "./types.ts";

@@ -1,5 +1,5 @@
 /** Generates scenarios. Each optional part shrinks to its absence, so a counterexample names only what matters. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
 import { changingWorlds } from "./changing-worlds.ts";
 import { oneOf, sometimes, stayLabel, weighted, yes } from "./choices.ts";

@@ -10,7 +10,7 @@ import { DEFAULT_PROXY_IMAGE } from "../../../src/swarm/https/proxy-spec.ts";
 import { debianLatest } from "../debian-latest.ts";
 
 const libraries = ["libc6", "libcrypt1", "libssl3t64", "liblua5.4-0", "libpcre2-8-0", "libjemalloc2", "libstdc++6"];
-const indirect = ["libopentracing-c-wrapper0t64", "libopentracing1", "libgcc-s1", "libzstd1", "zlib1g"];
+const indirect = ["libopentracing-c-wrapper0t64", "libopentracing1", "libgcc-s1", "libatomic1", "libzstd1", "zlib1g"];
 const root = debianLatest("https", ["pebble", "haproxy", ...libraries, ...indirect]);
 
 export const pebbleProgram = join(root, "usr/bin/pebble");
@@ -59,7 +59,14 @@ const recipes = {
     const layer = new LayerWriter()
       .copy("/", process.execPath, 0o755, "bin/node")
       .file("site.ts", readFileSync(siteSource));
-    for (const name of ["libdl.so.2", "libpthread.so.0", "libm.so.6", "libstdc++.so.6", "libgcc_s.so.1"])
+    for (const name of [
+      "libdl.so.2",
+      "libpthread.so.0",
+      "libm.so.6",
+      "libstdc++.so.6",
+      "libatomic.so.1",
+      "libgcc_s.so.1",
+    ])
       layer.copy(root, `usr/lib/${triple}/${name}`);
     return { tag: SITE_IMAGE, layer, config: { Cmd: ["node", "/site.ts"], StopSignal: "SIGKILL" } };
   },

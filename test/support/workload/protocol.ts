@@ -24,16 +24,7 @@ export const watchMethod = {
 };
 
 export type ClientKind =
-  | "short"
-  | "slow"
-  | "stream"
-  | "download"
-  | "pooled"
-  | "idle"
-  | "websocket"
-  | "grpc"
-  | "udp"
-  | "udp-flow";
+  "short" | "slow" | "stream" | "download" | "pooled" | "idle" | "websocket" | "grpc" | "udp" | "udp-flow";
 
 export interface Cell {
   readonly service: string;

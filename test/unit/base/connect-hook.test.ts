@@ -1,7 +1,7 @@
 /** Fails if grpc-js changes the private interface through which a manager's certificate is verified. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { createServer } from "node:http2";
+import { createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import { Client, credentials } from "@grpc/grpc-js";
@@ -9,7 +9,7 @@ import { type ConnectHooks, withConnectHooks } from "../../../src/base/grpc/conn
 
 test("the hooks see each socket, and a refused one carries no request", async (t) => {
   const seen: string[] = [];
-  const server = createServer().on("stream", (stream) => {
+  const server = createServer().on("stream", (stream: ServerHttp2Stream) => {
     seen.push("request");
     stream.respond({ "content-type": "application/grpc", "grpc-status": 12 }, { endStream: true });
   });

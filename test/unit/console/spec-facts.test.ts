@@ -1,7 +1,7 @@
 /** The readable form of a spec, its differences, and the form fields that edit it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { at, put } from "../../../console/edits.ts";
 import { recentChanges } from "../../../console/event-format.ts";
 import { changeOf } from "../../../src/console-server/event-text.ts";
@@ -147,7 +147,7 @@ test("the form edits mounts, labels, networks and secrets, and keeps what a line
   assert.deepEqual(at(typed, ...container, "Args"), ["--save", "", "C:\\dir"]);
 });
 
-test("any text survives the form when a neighbouring line is added, and when it is copied to another service", () => {
+test("any text survives the form when a neighbouring line is added, and when it is copied to another service", async () => {
   const container = ["TaskTemplate", "ContainerSpec"];
   const text = fc.string({ unit: fc.constantFrom(..." \t\r\n\"'\\=#a\u00a0\u2028é😀"), maxLength: 6 });
   const textOf = (name: string, spec: unknown) => fields.find((field) => field.name === name)?.read(spec) ?? "";
@@ -160,7 +160,10 @@ test("any text survives the form when a neighbouring line is added, and when it 
     for (const after of [specFrom(spec, typed), specFrom({}, { ...typed, labels: "" })])
       assert.deepEqual(at(after, ...container), { Args: [...Args, "z=1"], Env: [...Env, "z=1"] });
   };
-  fc.assert(fc.property(fc.array(text), fc.array(text), fc.dictionary(text, text), check), { seed: 1, numRuns: 300 });
+  await fc.assert(fc.property(fc.array(text), fc.array(text), fc.dictionary(text, text), check), {
+    seed: 1,
+    numRuns: 300,
+  });
 });
 
 test("quoted log lines are separated from a failure's message", () => {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LogMessageSchema } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { sleep } from "../../../src/base/time/clock.ts";
 import { LogMerger, type MergeLimits, mergeLimits } from "../../../src/swarm/streams/log-merger.ts";
@@ -38,7 +38,7 @@ test("histories merge by time however they arrive, and each keeps its order if i
     batchSize: fc.integer({ min: 1, max: 5 }),
     delayMs: fc.nat(800),
   });
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.array(source, { maxLength: 5 }),
     fc.boolean(),
     fc.constantFrom(finite, followed),

@@ -47,7 +47,7 @@ const VERSION = 2;
 const CHUNK_BYTES = 1024 * 1024;
 
 async function writeWhole(fd: number, bytes: Buffer): Promise<void> {
-  for (let done = 0; done < bytes.length; ) done += (await writeLater(fd, bytes, done)).bytesWritten;
+  for (let done = 0; done < bytes.length;) done += (await writeLater(fd, bytes, done)).bytesWritten;
 }
 
 interface Entry {
@@ -198,7 +198,7 @@ export class ContextCopy implements Receiver {
     if (incoming.fd !== undefined) return this.#last(id, incoming);
     incoming.fd = createExclusive(this.#temporaryOf(id), 0o600);
     const { room, waiting } = incoming;
-    for (let done = 0; room && done < waiting; ) done += writeSync(incoming.fd, room, done, waiting - done);
+    for (let done = 0; room && done < waiting;) done += writeSync(incoming.fd, room, done, waiting - done);
     if (room) this.#bufferPool.push(room);
     this.#complete(id, incoming);
     return undefined;

@@ -96,7 +96,7 @@ async function readOne(call: DuplexCall, path: string, limit: number): Promise<B
 function follow<T extends { file: FileStat }>(files: ReadonlyMap<Raw, T>, path: Raw): T | undefined {
   let rest = splitRaw(path);
   let at: Raw = "";
-  for (let links = 0; links <= MAX_LINKS; ) {
+  for (let links = 0; links <= MAX_LINKS;) {
     const [name, ...after] = rest;
     if (name === undefined) return files.get(at);
     rest = after;

@@ -61,7 +61,8 @@ async function feed(parts: SessionParts, target: Promise<Writable | undefined>):
   const scanner = parts.detachKeys && new DetachScanner(parts.detachKeys);
   const stdin = await target;
   try {
-    for await (const chunk of paced<Buffer>(parts.io.input)) {
+    // By default the loop's end would destroy the connection, which still carries the output.
+    for await (const chunk of paced<Buffer>(parts.io.input.iterator({ destroyOnReturn: false }))) {
       const typed = scanner ? scanner.push(Buffer.from(chunk)) : { pass: chunk, detached: false };
       if (stdin?.writable && typed.pass.length > 0 && !stdin.write(typed.pass)) {
         await drained(stdin);

@@ -82,7 +82,7 @@ function streamLink(socket: net.Socket): ReceiverLink {
   socket.on("error", (error) => end.abort(error));
   socket.on("close", () => end.abort(new Error("the receiver has closed the connection")));
   socket.on("end", () => end.abort(new Error("the receiver has closed the connection")));
-  socket.on("data", (data) => {
+  socket.on("data", (data: Buffer) => {
     // Ignore data unless an acknowledgement is expected.
     if (!listen) return;
     received = Buffer.concat([received, data]);

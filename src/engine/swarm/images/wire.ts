@@ -88,7 +88,7 @@ export class Wire implements Disposable {
   }
 
   async *bytes(size: number): AsyncIterable<Uint8Array> {
-    for (let left = size; left > 0; ) {
+    for (let left = size; left > 0;) {
       const chunk = this.#take(await this.#next(), left);
       left -= chunk.length;
       yield chunk;
@@ -97,7 +97,7 @@ export class Wire implements Disposable {
 
   async #line(): Promise<unknown> {
     const parts: Buffer[] = [];
-    for (let size = 0; size <= MAX_LINE_BYTES; ) {
+    for (let size = 0; size <= MAX_LINE_BYTES;) {
       const chunk = await this.#next();
       const end = chunk.indexOf("\n");
       parts.push(end < 0 ? chunk : this.#take(chunk, end + 1));

@@ -45,7 +45,7 @@ function parseRecord(bytes: Uint8Array): WalRecord | undefined {
 
 /** Yields the verified records up to the end of the segment, or up to a write that a power failure tore. */
 export function* walRecords({ file, bytes, isLast, crc }: WalSegment): Generator<WalRecord & { offset: number }> {
-  for (let offset = 0; offset < bytes.length || offset === 0; ) {
+  for (let offset = 0; offset < bytes.length || offset === 0;) {
     const damaged = (reason: string) => new DamagedRaftLog(file, offset, reason);
     if (offset + HEADER_BYTES > bytes.length) throw damaged("the file is truncated");
     if (offset > 0 && isZero(bytes, offset, offset + HEADER_BYTES)) {
@@ -86,7 +86,7 @@ function isZero(bytes: Buffer, start: number, end: number): boolean {
 
 /** Whether the range is all zeros within at least one disk sector, as if that sector had never been written. */
 function hasZeroSector(bytes: Buffer, start: number, end: number): boolean {
-  for (let at = start; at < end; ) {
+  for (let at = start; at < end;) {
     const stop = Math.min(end, at - (at % SECTOR_BYTES) + SECTOR_BYTES);
     if (isZero(bytes, at, stop)) return true;
     at = stop;

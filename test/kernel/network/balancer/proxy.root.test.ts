@@ -49,7 +49,9 @@ test("header, data in both directions, half-close, reset; a client that the task
     task.on("connection", (socket: net.Socket) => {
       const chunks: Buffer[] = [];
       socket.on("error", () => {});
-      socket.on("data", (chunk) => (String(chunk).endsWith("reset") ? socket.resetAndDestroy() : chunks.push(chunk)));
+      socket.on("data", (chunk: Buffer) =>
+        String(chunk).endsWith("reset") ? socket.resetAndDestroy() : chunks.push(chunk),
+      );
       socket.on("end", () => socket.end(Buffer.concat(chunks)));
     });
     const client = await connect();

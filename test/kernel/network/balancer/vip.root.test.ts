@@ -334,7 +334,7 @@ test("while tasks take each other's places, and their service grows and shrinks,
   const ended = once(sender, "exit");
   try {
     // An emulated machine sends fewer.
-    for (const end = Date.now() + 10_000; count("sent") < (Date.now() < end ? 100_000 : 5_000); ) {
+    for (const end = Date.now() + 10_000; count("sent") < (Date.now() < end ? 100_000 : 5_000);) {
       for (const table of tables) {
         change(nft, loaded, table);
         loaded = table;

@@ -58,7 +58,7 @@ function fakeUpstream(udp: dgram.Socket, tcp: net.Server, address: string): void
   udp.on("message", (query, from) => udp.send(reply(query), from.port, from.address));
   tcp.on("connection", (socket) => {
     const framer = new Framer();
-    socket.on("data", (chunk) => {
+    socket.on("data", (chunk: Buffer) => {
       for (const query of framer.push(chunk)) socket.write(withLengthPrefix(reply(query)));
     });
     socket.on("error", () => {});

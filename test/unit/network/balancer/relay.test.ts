@@ -12,7 +12,7 @@ import { VirtualClock } from "../../../support/virtual-clock.ts";
 const echo = net.createServer({ allowHalfOpen: true }, (socket) => {
   socket.on("error", () => {});
   const chunks: Buffer[] = [];
-  socket.on("data", (chunk) => (chunk.toString() === "reset" ? socket.resetAndDestroy() : chunks.push(chunk)));
+  socket.on("data", (chunk: Buffer) => (chunk.toString() === "reset" ? socket.resetAndDestroy() : chunks.push(chunk)));
   // Only at the end, so that a half-close must have come through.
   socket.on("end", () => socket.end(Buffer.concat(chunks)));
 });

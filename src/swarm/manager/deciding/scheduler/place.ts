@@ -58,8 +58,7 @@ function compare(a: Key, b: Key): number {
 
 /** A leaf is a heap of nodes, best first; a branch goes to the child with the fewest tasks of the service. */
 type Tree =
-  | { readonly kind: "leaf"; heap: NodeInfo[] }
-  | { readonly kind: "branch"; children: { tree: Tree; tasks: number }[] };
+  { readonly kind: "leaf"; heap: NodeInfo[] } | { readonly kind: "branch"; children: { tree: Tree; tasks: number }[] };
 
 class Placer {
   readonly #task: Task;
@@ -117,7 +116,7 @@ class Placer {
 
   #push(heap: NodeInfo[], node: NodeInfo): void {
     heap.push(node);
-    for (let at = heap.length - 1; at > 0; ) {
+    for (let at = heap.length - 1; at > 0;) {
       const parent = (at - 1) >> 1;
       if (!this.#swapIfLess(heap, at, parent)) break;
       at = parent;
@@ -129,7 +128,7 @@ class Placer {
     const last = heap.pop();
     if (!top || !last || heap.length === 0) return top;
     heap[0] = last;
-    for (let at = 0; ; ) {
+    for (let at = 0; ;) {
       const left = 2 * at + 1;
       const right = left + 1;
       let best = at;

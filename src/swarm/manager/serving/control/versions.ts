@@ -113,7 +113,7 @@ function surplusVersions(unused: readonly Config[]): Set<string> {
     bytes: versions.reduce((sum, version) => sum + sizeOf(version), 0),
   }));
   const surplus = new Set<string>();
-  for (let total = families.reduce((sum, { bytes }) => sum + bytes, 0); total > MAX_UNUSED_CONFIG_BYTES; ) {
+  for (let total = families.reduce((sum, { bytes }) => sum + bytes, 0); total > MAX_UNUSED_CONFIG_BYTES;) {
     const largest = families.reduce((most, family) => (family.bytes > most.bytes ? family : most));
     const oldest = largest.versions.shift();
     if (!oldest) break;

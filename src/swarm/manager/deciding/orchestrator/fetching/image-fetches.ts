@@ -42,8 +42,7 @@ export interface ImageRequest {
 
 /** `unfit`: the node's check has found that the task could not start there. */
 export type FetchResult =
-  | { readonly is: "present" | "unknown" }
-  | { readonly is: "missing" | "unfit"; readonly error: string };
+  { readonly is: "present" | "unknown" } | { readonly is: "missing" | "unfit"; readonly error: string };
 
 interface NodeFetch {
   /** The most recent request for this fetch. */
