@@ -115,7 +115,8 @@ export const newReplicasJoinSharedVolumes: Invariant = (swarm, fail) => {
     const service = swarm.view.get("service", task.serviceId);
     if (!service || !joinsItsReplicas(task) || !wasPinnedSince(swarm, service, swarm.decidedSince)) return;
     // The label may have changed while the task waited.
-    if (swarm.recentServices(service.id).some(keepsReplicasApart)) return;
+    const hasLostLabel = ({ spec }: Service) => !joinsItsReplicas({ ...task, serviceAnnotations: spec?.annotations });
+    if (swarm.recentServices(service.id).some((it) => keepsReplicasApart(it) || hasLostLabel(it))) return;
     const { definition } = swarm.intentOf(task);
     if (isGlobal(definition) || (definition.mount !== "volume" && definition.mount !== "shared volume")) return;
     const replicas = earlierPins.filter(
