@@ -15,7 +15,7 @@ import { type Duplex, Readable, type Writable } from "node:stream";
 import { finished } from "node:stream/promises";
 
 export interface Hijacked {
-  /** Data from the client. The stream ends when the client half-closes. */
+  /** Data from the client. It ends when the client half-closes, and also carries the output, so do not destroy it. */
   readonly input: Readable;
   /**
    * Sends the parts in one write and resolves when the buffer has drained. Never rejects: it is a no-op after a
@@ -73,6 +73,14 @@ export async function takeOver(request: IncomingMessage): Promise<Duplex | undef
     await finished(request.resume());
   }
   return takenFromParser(socket);
+}
+
+/** The connection of an upgrade request, past its body. Some clients announce chunked encoding and then send stdin. */
+export async function afterBody(request: IncomingMessage, upgraded: Duplex): Promise<Duplex> {
+  if (request.complete) return upgraded;
+  if (request.headers["transfer-encoding"]) return takenFromParser(request.socket).removeAllListeners("end");
+  await finished(request.resume());
+  return upgraded;
 }
 
 /**

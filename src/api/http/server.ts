@@ -12,7 +12,7 @@ import { rpcErrorText } from "../../base/grpc/rpc-error.ts";
 import type { Logger } from "../../base/log.ts";
 import { type ClientDisconnect, clientDisconnectOf } from "./client-disconnect.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
-import { drained, hijackedOver, hijackHead, noInput, takenFromParser, takeOver } from "./hijack.ts";
+import { afterBody, drained, hijackedOver, hijackHead, noInput, takenFromParser, takeOver } from "./hijack.ts";
 import { jsonBytes } from "./json.ts";
 import { acceptLfRequest } from "./lf-requests.ts";
 import { refuseForeignPages } from "./origin.ts";
@@ -20,7 +20,6 @@ import type { Reply } from "./reply.ts";
 import { ApiRequest } from "./request.ts";
 import type { ApiRoute, Match, Router } from "./router.ts";
 import { httpServer } from "./tls.ts";
-import { upgradeBody } from "./upgrade-body.ts";
 import { checkVersion, MAX_API, splitVersion } from "./version.ts";
 import { acceptWebSocket, hijackedWebSocket, wantsWebSocket } from "./websocket.ts";
 
@@ -64,15 +63,16 @@ export function createHttpServer(options: HttpOptions): Server {
     response.once("finish", () => {
       if (request.readableDidRead && !request.complete) finish(takenFromParser(socket));
     });
-    void serve(options, request, request, response, undefined);
+    void serve(options, request, response, undefined);
   });
   server.on("upgrade", (request: IncomingMessage, socket: Duplex, head: Buffer) => {
     socket.on("error", () => socket.destroy());
     const response = new ServerResponse(request);
     response.shouldKeepAlive = false;
-    void upgradeBody(request, socket, head)
-      .then((body) => serve(options, request, body, response, socket))
-      .catch((error) => socket.end(badRequest(error)));
+    // Node closes the connection if the body is malformed or cut off, but leaves its reader waiting.
+    socket.once("close", () => request.complete || request.destroy());
+    if (head.length > 0) socket.unshift(head);
+    void serve(options, request, response, socket);
   });
   server.on("clientError", (error, socket) => {
     if (!options.tls && acceptLfRequest(server, error, socket, MAX_URL)) return;
@@ -88,7 +88,6 @@ const badRequest = (error: unknown): string =>
 async function serve(
   options: HttpOptions,
   message: IncomingMessage,
-  body: Readable,
   response: ServerResponse,
   socket: Duplex | undefined,
 ): Promise<void> {
@@ -98,7 +97,7 @@ async function serve(
     for (const [name, value] of Object.entries(options.headers?.() ?? {})) response.setHeader(name, value);
     response.setHeader("Api-Version", MAX_API);
     refuseForeignPages(message);
-    const { request, match } = parseRequest(options.router, message, body, leaving.left);
+    const { request, match } = parseRequest(options.router, message, leaving.left);
     options.admit?.(request, match.route);
     await send(await match.route.handle(request), response, message, socket, leaving);
   } catch (thrown) {
@@ -125,7 +124,6 @@ function stackOf(error: unknown): string {
 function parseRequest(
   router: Router,
   message: IncomingMessage,
-  body: Readable,
   signal: AbortSignal,
 ): { request: ApiRequest; match: Match } {
   const method = message.method ?? "GET";
@@ -144,7 +142,7 @@ function parseRequest(
     params: match.params,
     query: new URLSearchParams(mark < 0 ? "" : target.slice(mark + 1)),
     headers: message.headers,
-    body,
+    body: message,
     signal,
   });
   return { request, match };
@@ -263,7 +261,7 @@ async function sendHijack(
   { left, closed }: ClientDisconnect,
 ): Promise<void> {
   // A failure here means that the client disconnected; the handler is released below.
-  const socket = upgraded ?? (await takeOver(message).catch(() => undefined));
+  const socket = await (upgraded ? afterBody(message, upgraded) : takeOver(message)).catch(() => undefined);
   if (socket) {
     socket.write(hijackHead(message, reply.contentType, response.getHeaders()));
     // On a Unix socket, an empty write fails if the client closed the connection rather than half-closed it.

@@ -25,6 +25,7 @@ const dir = mkdtempSync(join(tmpdir(), "skein-api-"));
 const socketPath = join(dir, "s.sock");
 const router = new Router();
 let server: Server;
+let readingBodies = 0;
 let flooded = 0;
 let waiting = 0;
 let abortSeen: () => void = () => {};
@@ -66,14 +67,16 @@ before(async () => {
       return done.promise;
     }),
     route("POST", "/shout", async (r) => {
-      const prefix = (await r.json(struct({ Prefix: str }))).Prefix;
+      readingBodies++;
+      const { Prefix: prefix } = await r.json(struct({ Prefix: str })).finally(() => readingBodies--);
       return hijack(RAW_STREAM, async (stream) => {
-        for await (const chunk of stream.input) await stream.write(Buffer.from(prefix + String(chunk).toUpperCase()));
+        for await (const chunk of stream.input.iterator({ destroyOnReturn: false }))
+          await stream.write(Buffer.from(prefix + String(chunk).toUpperCase()));
       });
     }),
     route("POST", "/cat", () =>
       hijack(RAW_STREAM, async (stream) => {
-        for await (const chunk of stream.input) await stream.write(chunk);
+        for await (const chunk of stream.input.iterator({ destroyOnReturn: false })) await stream.write(chunk);
       }),
     ),
     route("POST", "/flood", () =>
@@ -289,7 +292,8 @@ test("an upgrade whose body comes in chunks, is announced and never comes, or is
   for (const none of ["", "0\r\n\r\n"])
     assert.match(await conversation(head("/cat") + none, "hello"), /tcp\r\n\r\nhello$/);
   for (const broken of ["zz\r\n", "ffffffffff\r\n", "1\r\nabc\r\n", "5\r\nab", "1".repeat(5000)]) {
-    assert.match(await raw(head("/shout") + broken, true), /^HTTP\/1\.1 400 /, broken.slice(0, 20));
+    assert.equal(await raw(head("/shout") + broken, true), "", broken.slice(0, 20));
+    await eventually("the handler stops reading", () => readingBodies === 0);
   }
 });
 
@@ -403,7 +407,7 @@ test("WebSocket: messages in both directions, errors before the handshake, and i
       webSocket(request.query.string("text") === "", async (stream) => {
         if (stream.signal.aborted) left++;
         const said: string[] = [];
-        for await (const chunk of stream.input) {
+        for await (const chunk of stream.input.iterator({ destroyOnReturn: false })) {
           said.push(String(chunk));
           await stream.write(Buffer.from(String(chunk).toUpperCase()));
           if (String(chunk) === "leave") return;

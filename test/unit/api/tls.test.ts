@@ -37,7 +37,7 @@ before(async () => {
     route("POST", "/shout", () =>
       hijack(RAW_STREAM, async (stream) => {
         const parts: Buffer[] = [];
-        for await (const chunk of stream.input) parts.push(chunk);
+        for await (const chunk of stream.input.iterator({ destroyOnReturn: false })) parts.push(chunk);
         // Respond only after the client has half-closed.
         await stream.write(Buffer.from(Buffer.concat(parts).toString().toUpperCase()));
       }),
