@@ -162,8 +162,8 @@ export class SimCluster {
     this.elect();
     this.backend = new LoggedBackend();
     for (const writes of backup) await this.backend.commit(writes);
-    await (await this.#observe()).update((tx) => markRestored(tx, this.random(), this.time.now()));
     this.restoredAt = this.now;
+    await (await this.#observe()).update((tx) => markRestored(tx, this.random(), this.time.now()));
     this.restored.emit();
   }
 }

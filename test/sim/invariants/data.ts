@@ -144,6 +144,8 @@ export const unpinnedSlotsPreferTheirNode: Invariant = (swarm, fail) =>
     const what = `${taskName(task)} is placed on ${task.nodeId}, and its predecessor had ${data.source} on ${predecessor.nodeId}`;
     if (task.nodeId === predecessor.nodeId)
       return task.volumeWarning.startsWith("data left") && fail(`${what}, but it reports: ${task.volumeWarning}`);
+    // A host that has rejoined has a new node ID, and the same data.
+    if (swarm.cluster.host(task.nodeId) === swarm.cluster.host(predecessor.nodeId)) return;
     if (task.volumeWarning === "" && !swarm.didSince(0, "move", "move volumes off"))
       return fail(`${what}, but nothing reports that`);
     if (!mayLeave(swarm, task, predecessor)) fail(`${what}, which could take it`);
