@@ -127,9 +127,9 @@ function release(): void {
 
 /** Releases memory now, and again after each later period of activity. */
 export function releaseStartup(): void {
-  // Frees stream buffers after 4 MB. By default V8 waits for 64 MB and then runs a full collection, ten times per second, which took
-  // a third of the time of `exec` and `cp` streams. The flag is set after startup, because it invalidates cached code.
-  setFlagsFromString("--scavenger-max-new-space-capacity-mb=2");
+  // Stream buffers that another thread has yet to free count towards a full collection, which then doubles the CPU time of `exec` and
+  // `cp` streams. The flag is set after startup, because it invalidates cached code.
+  setFlagsFromString("--no-concurrent-array-buffer-sweeping");
   const collector = new IdleCollector();
   let isDue = false;
   new PerformanceObserver((list) => {

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -50,17 +50,21 @@ test("a process keeps working after releasing its pages", () => {
   assert.equal(result.sorted, "1,2,3");
 });
 
-test("short-lived buffers are freed without a major GC", () => {
+test("short-lived buffers are freed with hardly a major GC", () => {
   const script = `
     import { GCProfiler } from "node:v8";
     import { releaseStartup } from ${JSON.stringify(import.meta.resolve("../../../src/kernel/process/heap-tuning.ts"))};
     releaseStartup();
     const profiler = new GCProfiler();
     profiler.start();
-    for (let count = 0; count < 16_384; count++) Buffer.allocUnsafeSlow(65_536);
-    console.log(profiler.stop().statistics.filter(({ gcType }) => gcType === "Scavenge").length);`;
-  const small = Number(execFileSync(process.execPath, ["--input-type=module", "-e", script]));
-  assert.ok(small > 100, `${small} minor GCs for a gigabyte`);
+    for (let count = 0; count < 16_384; count++) {
+      Buffer.allocUnsafeSlow(65_536).fill(1);
+      if (count % 8 === 0) await new Promise(setImmediate);
+    }
+    console.log(profiler.stop().statistics.map(({ gcType }) => gcType).join());`;
+  const { stdout, stderr } = spawnSync(process.execPath, ["--input-type=module", "-e", script], { encoding: "utf8" });
+  assert.equal(stderr, "", "V8 knows the flags");
+  assert.ok(stdout.includes("Scavenge") && (stdout.match(/MarkSweepCompact/g) ?? []).length <= 3, stdout);
 });
 
 test("a large heap may double between full collections", () => {

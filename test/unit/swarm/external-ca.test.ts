@@ -182,7 +182,8 @@ test("hostile responses take bounded time and memory", async () => {
     [
       (_, response) => {
         // As fast as it is read: only the reader can end this.
-        const more = () => response.destroyed || response.write(Buffer.alloc(65536, 32), more);
+        const more = (error?: Error | null) =>
+          error || response.destroyed || response.write(Buffer.alloc(65536, 32), more);
         more();
       },
       /longer than 262144 bytes/,
