@@ -50,7 +50,9 @@ test("a laptop without the project takes a site back two releases under load, an
   assert.match(output, /restore +secret back_key\n.*variable WORD: changed.*back is ready/s);
   assert.doesNotMatch(output, /word\d|key\d/);
   assert.equal(await page(), "image1 key1 word1\n");
-  assert.equal(await project.shell("docker stack services --format '{{.Replicas}}' back"), "2/2\n");
+  // The last replaced task counts until it has drained.
+  const replicas = () => project.shell("docker stack services --format '{{.Replicas}}' back");
+  await eventually("two replicas remain", async () => (await replicas()) === "2/2\n");
   assert.match(
     await project.shell("skein releases back"),
     /\n4 .*@.* web +ready, rollback to 1\n3 .*ready, rolled back\n2 .*ready, rolled back\n1 .* ready\n$/,
