@@ -132,7 +132,8 @@ test("logs have every line intact when the daemon restarts while containers writ
   const halves = 'n=0; while :; do n=$((n+1)); printf "$n"; sleep 0.05; printf ":\\n"; done';
   await host.docker("run", "-d", "--name", "halves", "alpine", "sh", "-c", halves);
   const floods = "n=0; while :; do seq $((n+1)) $((n+100000)); n=$((n+100000)); sleep 0.05; done";
-  await host.docker("run", "-d", "--name", "floods", "alpine", "sh", "-c", floods);
+  // The default limit would drop its first lines.
+  await host.docker("run", "-d", "--name", "floods", "--log-opt=max-file=1", "alpine", "sh", "-c", floods);
   for (let turn = 0; turn < 3; turn++) {
     const { daemon } = host.state;
     assert.ok(daemon && (await terminate(daemon, "SIGTERM", HANG_TIMEOUT_MS)));
