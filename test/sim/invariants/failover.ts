@@ -13,10 +13,11 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
-import { isStateful, RETURN_MS } from "./specs.ts";
+import { isStateful, lacksAddresses, RETURN_MS } from "./specs.ts";
 
 const hasOtherCause = (swarm: Observer, task: Task): boolean =>
   isRebalanced(task) ||
+  lacksAddresses(task) ||
   [isEvicted, isStopRequested, isOnDrainedNode, isUpdated].some((applies) => applies(swarm, task));
 
 export const silentNodesKeepTheirTasks: Invariant = (swarm, fail) =>

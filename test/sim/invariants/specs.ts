@@ -103,8 +103,13 @@ export const mayBeSameRelease = (first: TaskSpec | undefined, second: TaskSpec |
 /** Whether an update must replace the task. */
 export const isOutdated = ({ spec }: Task, service: Service): boolean => !mayBeSameRelease(spec, service.spec?.task);
 
+/** A task that was new in a backup may run on its node with addresses that the restored managers do not know. */
+export const lacksAddresses = ({ status, networks, spec }: Task): boolean =>
+  (status?.state ?? TaskState.NEW) >= TaskState.ASSIGNED && networks.length < (spec?.networks.length ?? 0);
+
 /** Whether an update may replace the task. */
 export const differsFromSpec = (task: Task, { spec, endpoint }: Service): boolean =>
+  lacksAddresses(task) ||
   !isDeepStrictEqual(
     [
       task.spec,
