@@ -48,7 +48,7 @@ const raw = {
   sendmsg: lib.func("intptr_t sendmsg(int fd, void *message, int flags)") as Call<[number, Buffer, number]>,
   recvmsg: lib.func("intptr_t recvmsg(int fd, void *message, int flags)") as Call<[number, Buffer, number]>,
   memfd: lib.func("int memfd_create(str name, uint flags)") as Call<[string, number]>,
-  ioctl: lib.func("int ioctl(int fd, unsigned long request, int argument)") as Call<[number, number, number]>,
+  ioctl: lib.func("int ioctl(int fd, unsigned long request, unsigned long argument)") as Call<[number, number, number]>,
   syscall: lib.func("long syscall(long number, long command, void *attributes, long length)") as Call<
     [number, number, Buffer, number]
   >,
