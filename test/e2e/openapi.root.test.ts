@@ -58,6 +58,30 @@ test("every route responds as described", async () => {
   await check("GET doctor/listeners");
   await check("GET doctor/ports", `doctor/ports?services=${await docker("service inspect -f {{.ID}} s_web")}`);
   await check("POST services/warnings", "", web.Spec);
+  await check("GET store");
+  await check("POST nodes/{id}/drain/images", "nodes/worker-1/drain/images");
+  await check("GET tasks/{id}/last-lines", `tasks/${await docker("service ps -q s_db")}/last-lines`);
+  await docker("volume create spare");
+  await check("DELETE projects/{project}/volumes/{name}", "projects/s/volumes/spare");
+  await check("GET containers/{name}/forward", "containers/s_web/forward?port=80");
+  (await hijackConnection(engine, { method: "POST", path: "/skein/v1/containers/s_web/forward?port=80" })).destroy();
+  tried.add("POST /skein/v1/containers/{name}/forward");
+
+  await docker(
+    "service create -d --no-resolve-image --name r_app --label com.docker.stack.namespace=r --replicas 0 alpine",
+  );
+  const lock = "mine";
+  await check("POST stacks/{name}/plan", "stacks/s/plan", { services: [{ spec: web.Spec }] });
+  await check("POST stacks/{name}/lock", "stacks/r/lock", { id: lock, user: "ann", action: "deploy", step: "take" });
+  await check("POST stacks/{name}/lock", "stacks/r/lock", { id: "other", user: "bob", action: "deploy", step: "take" });
+  await check("POST stacks/{name}/releases", "stacks/r/releases", { lock, changed: ["r_app"] });
+  await docker("service update -d --no-resolve-image --env-add V=2 r_app");
+  await check("POST stacks/{name}/releases/{number}", "stacks/r/releases/2", { lock, state: "applied" });
+  await check("POST stacks/{name}/rollback/plan", "stacks/r/rollback/plan", { release: 1 });
+  const { fingerprint } = (await docked("/skein/v1/stacks/r/rollback/plan", { release: 1 })) as { fingerprint: string };
+  await check("POST stacks/{name}/rollback", "stacks/r/rollback", { release: 1, lock, fingerprint });
+  await check("GET stacks/{name}/releases", "stacks/r/releases");
+  await check("DELETE stacks/{name}/lock", `stacks/r/lock?id=${lock}`);
   const root = `${lab.host("manager").stateDir}/copied`;
   await check("PUT paths/content", `paths/content?root=${root}`, emptyDirectoryArchive());
   await check("POST paths/summaries", "", { paths: [{ path: root, withFiles: true }] });
