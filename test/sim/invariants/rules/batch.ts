@@ -200,8 +200,15 @@ const brokenSlotsComeFirst: Invariant = (swarm, fail) =>
     // If a slot that rule 4 is still restarting went first, a single crash would cost a replica.
     const isRestarting = (task: Task) =>
       isKept(swarm, task) && swarm.timesOf(task).ended >= rolloutBeganAt(swarm, service) - REACTION_MS;
+    // A slot whose tasks have yet to start, because an earlier one is still stopping, would gain nothing from its turn.
+    const awaitsStop = (slot: Task[]) => {
+      const started = slot.findLast((task) => swarm.timesOf(task).running < Infinity);
+      return (
+        swarm.running.some((container) => swarm.taskOf(container).id === started?.id) && !isWanted(started as Task)
+      );
+    };
     const last = brokenSlots(swarm, service)
-      .find((slot) => !hasHadTurn(slot) && !isRestarting(slot.at(-1) as Task))
+      .find((slot) => !hasHadTurn(slot) && !isRestarting(slot.at(-1) as Task) && !awaitsStop(slot))
       ?.at(-1);
     if (last && last.waitReason === "") fail(`${taskName(replaced)} is updated before the broken ${taskName(last)}`);
   });
