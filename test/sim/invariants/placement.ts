@@ -142,6 +142,20 @@ export const misplacedTasksAreEvicted: Invariant = (swarm, fail) =>
     fail,
   );
 
+/** Whether the task needs the room that another pinned slot keeps on the node between two of its tasks. */
+function takesKeptRoom(swarm: Observer, task: Task, nodeId: string): boolean {
+  const pins = swarm.pins.filter((pin) => pin.nodeId === nodeId && !pin.provisional);
+  const isPinnedHere = ({ serviceAnnotations, slot }: Task) =>
+    pins.some((pin) => pin.serviceName === serviceAnnotations?.name && pin.slot === slot);
+  if (isPinnedHere(task)) return false;
+  const placed = swarm.view.tasksOfNode(nodeId).filter(isPlaced);
+  const awaited = swarm.view
+    .all("task")
+    .filter((one) => isWanted(one) && isPinnedHere(one))
+    .filter((one) => !placed.some(({ serviceId, slot }) => serviceId === one.serviceId && slot === one.slot));
+  return obstacleOn(swarm.view.get("node", nodeId), task, [...placed, ...awaited]) !== undefined;
+}
+
 export const refusalsAreTrue: Invariant = (swarm, fail) =>
   swarm.onOverdue(
     (service) =>
@@ -159,7 +173,9 @@ export const refusalsAreTrue: Invariant = (swarm, fail) =>
           return `${taskName(task)} has not reserved all of this: ${reasonOf(task)}`;
         // The search before a first pin waits 4 s for the host's former node, and the task keeps its status meanwhile.
         if (swarm.intentOf(task).definition.stay && swarm.didSince(swarm.now - 8_000, "rejoin")) return [];
-        const node = swarm.view.all("node").find(({ id }) => (task.nodeId || id) === id && fits(swarm, task, id));
+        const node = swarm.view
+          .all("node")
+          .find(({ id }) => (task.nodeId || id) === id && fits(swarm, task, id) && !takesKeptRoom(swarm, task, id));
         // It waits as long for a node that has just returned.
         if (node && swarm.intentOf(task).definition.stay && !swarm.isAvailable(node.id, 4_000)) return [];
         return node ? `${taskName(task)} has ${reasonOf(task)}, although ${node.id} could take it` : [];

@@ -391,4 +391,34 @@ export const pins: Record<string, Scenario> = {
       { fault: "container crash", host: "a" },
     ],
   },
+  "a task of a version without volumes leaves a drained node, although its service's new version joins a group there": {
+    seed: 922001638,
+    stack: { a: { mount: "shared volume" }, b: { mount: "static files" }, c: {} },
+    steps: [
+      {
+        do: "edit and deploy",
+        service: "c",
+        change: { mount: "shared volume", secondMount: "read-only static files" },
+      },
+      { do: "drain", host: "w1" },
+      { do: "activate", host: "w1" },
+      { do: "drain", host: "m1" },
+      { do: "activate", host: "m1" },
+    ],
+  },
+  "a pinned slot keeps its host port from another replica while a job has its volume": {
+    seed: 922001553,
+    stack: { c: { replicas: 4, mount: "volume per slot", port: "host" } },
+    steps: [{ do: "run a job", service: "c", access: "stopped", program: "slow one-shot" }],
+  },
+  "a pinned slot keeps its host port from another replica while its tasks are rejected": {
+    seed: 922001240,
+    stack: { a: { replicas: 4, download: 12, mount: "volume", port: "host" } },
+    steps: [
+      { do: "rebuild and deploy", service: "a", wait: 0 },
+      { fault: "leader change", wait: 0 },
+      { do: "rebuild and deploy", service: "a", wait: 4 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
+    ],
+  },
 };

@@ -76,7 +76,8 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
     return { model, bound, followers: [], taken: new Set(), warning };
   }
 
-  const members = groupMembers(service, view);
+  // A task of an earlier version may mount nothing that ties it to its service's present group.
+  const members = storage.length > 0 ? groupMembers(service, view) : [];
   const sharing = replicasShareNode(service, members, own) ? "shared" : "separate";
   const spreads = sharing === "separate" && own.length > 0;
   const isFollowed = (pin: VolumePin) =>
