@@ -7,6 +7,7 @@ import { logOrigin } from "../base/log-text.ts";
 import { printableLine } from "../base/quoting.ts";
 import type { LogDocument, LogRow } from "../diagnostics/inspect/types.ts";
 import type { VerdictList } from "../diagnostics/rows/types.ts";
+import { parseTimestamp } from "../engine/time.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { closedStdout, writeStderr, writeStdout } from "./output.ts";
 
@@ -25,7 +26,10 @@ export function logsCommand(): Command {
     )
     .argument("<name>", "a stack or a service")
     .option("-f, --follow", "keep printing new lines")
-    .option("--since <time>", "only lines since a timestamp, or within a duration such as 10m or 7d")
+    .option(
+      "--since <time>",
+      "only lines since a local time such as 2027-01-08T10:30, or within a duration such as 10m or 7d",
+    )
     .option("-n, --tail <lines>", "only the last lines of each task; a node's removed tasks count as one")
     .option("-t, --timestamps", "print each line's time")
     .option(...hostOption)
@@ -34,11 +38,16 @@ export function logsCommand(): Command {
     .action(printLogs);
 }
 
+/** A date without a zone is in the client's, as for `docker`. The engine's durations end at hours. */
+export const sinceParameter = (text: string): string =>
+  /^\d{4}-/.test(text)
+    ? String(parseTimestamp(text, Date.now()) / 1000)
+    : text.replace(/^(\d+)d/, (_, days) => `${days * 24}h`);
+
 async function printLogs(name: string, flags: LogsFlags): Promise<void> {
   const target = engineOf(flags);
   const { follow = false, tail = "all" } = flags;
-  // Docker's durations end at hours.
-  const since = (flags.since ?? "").replace(/^(\d+)d/, (_, days) => `${days * 24}h`);
+  const since = sinceParameter(flags.since ?? "");
   // The name selects the same services as for `skein wait`.
   const { services } = (await engineRequest(target, `/skein/v1/verdicts/${encodeURIComponent(name)}`)) as VerdictList;
   const query = new URLSearchParams({ stdout: "1", stderr: "1", follow: String(follow), since, tail, removed: "1" });

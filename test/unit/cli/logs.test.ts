@@ -1,0 +1,17 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { sinceParameter } from "../../../src/cli/logs.ts";
+
+test("--since reads a time without a zone in the client's zone", () => {
+  const sent = (zone, text) => {
+    process.env.TZ = zone;
+    return new Date(Number(sinceParameter(text)) * 1000).toJSON();
+  };
+  assert.equal(sent("Europe/Berlin", "2027-01-08T10:30"), "2027-01-08T09:30:00.000Z");
+  assert.equal(sent("America/New_York", "2027-01-08"), "2027-01-08T05:00:00.000Z");
+  assert.equal(sent("America/New_York", "2027-01-08T10:30:00.5+01:00"), "2027-01-08T09:30:00.500Z");
+});
+
+test("--since leaves a duration to the engine's clock, with days as hours", () => {
+  assert.deepEqual(["7d", "10m", ""].map(sinceParameter), ["168h", "10m", ""]);
+});
