@@ -63,6 +63,9 @@ function isHandedOver(swarm: Observer, task: Task): boolean {
   return swarm.recentServices(task.serviceId).some((service) => {
     if (isUpdated(swarm, task) && (!rolloutOf(swarm, service).startFirst || (isDrained && isStateful(task))))
       return true;
+    // By the limits in `docs/reference/volumes.md`.
+    const isExternal = (of: Task | Service) => swarm.intentOf(of).definition.mount === "external volume";
+    if (isUpdated(swarm, task) && isExternal(service) && !isExternal(task)) return true;
     if (movesStartFirst(swarm, task, service)) return false;
     return isDrained ? hasReached(TaskState.ASSIGNED) : isRebalanced(task) && hasReached(TaskState.READY);
   });
