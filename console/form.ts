@@ -101,8 +101,14 @@ interface Mount {
   readonly Source?: string;
   readonly Target?: string;
   readonly ReadOnly?: boolean;
-  readonly VolumeOptions?: { readonly DriverConfig?: unknown };
+  readonly VolumeOptions?: object;
+  readonly BindOptions?: object;
+  readonly TmpfsOptions?: object;
 }
+
+/** Labels do not count: `docker stack deploy` adds one to every volume. */
+const hasOptions = ({ VolumeOptions, BindOptions, TmpfsOptions }: Mount): boolean =>
+  Object.entries({ ...VolumeOptions, ...BindOptions, ...TmpfsOptions }).some(([key, set]) => key !== "Labels" && set);
 
 const mountText = ({ Source, Target, ReadOnly, Type }: Mount): string =>
   `${Source ? `${Source}:` : ""}${Target}${ReadOnly ? ":ro" : ""}${Type === "tmpfs" ? " tmpfs" : ""}`;
@@ -231,12 +237,11 @@ export const fields: readonly Field[] = [
     tall: true,
     read: mounts.read,
     write: (spec, text) => {
-      // Without its options, an NFS volume would become an empty local one.
+      // Without its options, an NFS volume would become an empty local one, and a subpath the whole volume.
       const mountsOf = (document: unknown) => list(at(document, ...container, "Mounts")) as readonly Mount[];
       const after = mounts.write(spec, text);
       const edited = mountsOf(spec).find(
-        (old) =>
-          old.VolumeOptions?.DriverConfig && mountsOf(after).some((now) => now !== old && now.Target === old.Target),
+        (old) => hasOptions(old) && mountsOf(after).some((now) => now !== old && now.Target === old.Target),
       );
       if (edited)
         throw new Error(`the mount at ${edited.Target} has options that the form cannot show; use Edit as JSON`);

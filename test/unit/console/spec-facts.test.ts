@@ -193,3 +193,18 @@ test("recent changes have one line per action, with the user if one is known", (
   ]);
   assert.deepEqual(changes.map(changeOf), ["update completed", "rolled back", "created"]);
 });
+
+test("editing a mount's line never drops its options", () => {
+  const { write } = fields.find(({ name }) => name === "mounts");
+  const edit = (options) =>
+    write(put({}, [...container, "Mounts"], [{ Type: "volume", Source: "a", Target: "/a", ...options }]), "a:/a:ro");
+  for (const options of [
+    { VolumeOptions: nfs },
+    { VolumeOptions: { Subpath: "site" } },
+    { BindOptions: { Propagation: "rslave" } },
+    { TmpfsOptions: { SizeBytes: 1024 } },
+  ])
+    assert.throws(() => edit(options), /use Edit as JSON/);
+  const labelled = edit({ VolumeOptions: { Labels: { "com.docker.stack.namespace": "shop" } } });
+  assert.equal(at(labelled, ...container, "Mounts")[0].ReadOnly, true);
+});
