@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { sinceParameter } from "../../../src/cli/logs.ts";
 
 test("--since reads a time without a zone in the client's zone", () => {
-  const sent = (zone, text) => {
+  const sent = (zone: string, text: string) => {
     process.env.TZ = zone;
     return new Date(Number(sinceParameter(text)) * 1000).toJSON();
   };

@@ -195,9 +195,13 @@ test("recent changes have one line per action, with the user if one is known", (
 });
 
 test("editing a mount's line never drops its options", () => {
-  const { write } = fields.find(({ name }) => name === "mounts");
-  const edit = (options) =>
-    write(put({}, [...container, "Mounts"], [{ Type: "volume", Source: "a", Target: "/a", ...options }]), "a:/a:ro");
+  const field = fields.find(({ name }) => name === "mounts");
+  assert.ok(field);
+  const edit = (options: object) =>
+    field.write(
+      put({}, [...container, "Mounts"], [{ Type: "volume", Source: "a", Target: "/a", ...options }]),
+      "a:/a:ro",
+    );
   for (const options of [
     { VolumeOptions: nfs },
     { VolumeOptions: { Subpath: "site" } },
@@ -206,5 +210,5 @@ test("editing a mount's line never drops its options", () => {
   ])
     assert.throws(() => edit(options), /use Edit as JSON/);
   const labelled = edit({ VolumeOptions: { Labels: { "com.docker.stack.namespace": "shop" } } });
-  assert.equal(at(labelled, ...container, "Mounts")[0].ReadOnly, true);
+  assert.partialDeepStrictEqual(at(labelled, ...container, "Mounts"), [{ ReadOnly: true }]);
 });
