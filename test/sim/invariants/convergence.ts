@@ -279,7 +279,11 @@ export function* slotsThatCouldWork(swarm: Observer): Iterable<string> {
         .neighboursOf(task)
         .before.slice(-1)
         .some((last) => !isOutdated(last, service) && stateOf(last) === TaskState.REJECTED);
-      if ((hasNoPlace && reasonOf(task) !== "") || lacksData) continue;
+      const volumes = mountSourcesOf({ ...task, spec: service.spec?.task });
+      const isDataSplit =
+        service.updateStatus?.message.includes("no node has them all") &&
+        !swarm.cluster.hosts.some(({ machine }) => volumes.every((name) => machine.volumes.has(name)));
+      if ((hasNoPlace && reasonOf(task) !== "") || lacksData || isDataSplit) continue;
       yield `${taskName(task)} does not work, although ${releaseIn(service.spec?.task)} would`;
     }
   }
