@@ -16,6 +16,7 @@ import { httpsArchive } from "../../support/https/images.ts";
 import { TestLab } from "../../support/lab.ts";
 import { runLines } from "../../support/printed-commands.ts";
 import { blockUnder, DOMAIN, shopProject } from "../../support/rented/shop.ts";
+import { standInArchive } from "../../support/stand-ins.ts";
 import { despiteErrors, eventually } from "../../support/wait.ts";
 import { assertEncrypted, Wire } from "../wire.ts";
 
@@ -55,7 +56,7 @@ test("neither requests nor rows are readable on the link", async () => {
   const lab = held.use(await TestLab.up("encsite", "10.81.3.0/24", { hosts: 2, images: [], settings }));
   const hosts = ["manager", "worker-1"];
   await lab.swarm();
-  for (const archive of [await httpsArchive("proxy"), await dumpImagesArchive()])
+  for (const archive of [await standInArchive("busybox"), await httpsArchive("proxy"), await dumpImagesArchive()])
     for (const host of hosts) await lab.ok(host, "load", "--input", archive);
   held.use(await serveNames(lab, new Map([[DOMAIN, hosts.map((host) => lab.host(host).address)]])));
   const pebble = held.use(await startPebble(lab, 14_000));
