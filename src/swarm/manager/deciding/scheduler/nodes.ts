@@ -25,8 +25,10 @@ const isActive = (task: Task) =>
 
 const versionKey = (task: Task) => `${task.serviceId}@${task.specVersion?.index ?? 0n}`;
 
-export function hostPorts(task: Task): string[] {
-  return (task.endpoint?.ports ?? [])
+export function hostPorts({ endpoint }: Task): string[] {
+  // Room is also kept for a task that the allocator has yet to see.
+  const ports = endpoint?.ports.length ? endpoint.ports : (endpoint?.spec?.ports ?? []);
+  return ports
     .filter((port: PortConfig) => port.publishMode === PortConfig_PublishMode.HOST && port.publishedPort > 0)
     .map((port) => `${PortConfig_Protocol[port.protocol]}/${port.publishedPort}`);
 }
