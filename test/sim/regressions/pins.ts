@@ -421,4 +421,35 @@ export const pins: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
     ],
   },
+  "a pinned slot keeps its host port while its next task awaits the allocator": {
+    seed: 261240329,
+    stack: {
+      a: { replicas: 3, program: "crashes later", mount: "volume per slot", port: "host" },
+      b: {
+        replicas: 2,
+        program: "never healthy",
+        healthCheck: true,
+        grace: 10,
+        port: "host",
+        label: "skein.image.prefetch=false",
+      },
+    },
+    historyLimit: 0,
+    steps: [],
+  },
+  "a release stops no running task while the update that excludes its node is paused": {
+    seed: 885582218,
+    stack: { a: { mount: "shared volume", stay: false, replicas: 2, constraint: "node.role==manager" } },
+    historyLimit: 1,
+    steps: [
+      {
+        do: "edit and deploy",
+        service: "a",
+        change: { constraint: "node.hostname!=m1", program: "cannot start" },
+        wait: 40,
+      },
+      { do: "pin", service: "a", wait: 1 },
+      { do: "release", service: "a" },
+    ],
+  },
 };

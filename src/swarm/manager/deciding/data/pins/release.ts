@@ -10,6 +10,7 @@ import { rpcError } from "../../../common/errors.ts";
 import { evict } from "../../orchestrator/evict.ts";
 import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
 import { awaitsPrerequisites } from "../../orchestrator/updates/prerequisites.ts";
+import { isUpdatePaused } from "../../orchestrator/updates/update-status.ts";
 import { isDesiredRunning, isInvalid, isLost, isOnNode, isScaledToZero, stateOf } from "../../../common/tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { initialHeldPins } from "../moves/first-restore.ts";
@@ -155,14 +156,21 @@ function usersOf(pin: VolumePin, view: Reader): Task[] {
   });
 }
 
+const NOT_EXCLUDED = "drain that node or change the constraints first";
+
+function releaseObstacle(task: Task, service: Service, view: Reader): string | undefined {
+  if (!dataWait(task, pinInputs(service, view))) return NOT_EXCLUDED;
+  if (isUpdatePaused(service)) return "its update is paused, so deploy a fix or roll back first";
+  return awaitsPrerequisites(service, view) ? "its update still waits for skein.after" : undefined;
+}
+
 /** Refuses to release the data of a running task, unless the task's update is waiting only for this release. */
 function checkNotRunning(task: Task, pin: VolumePin, view: Reader): void {
   const node = view.get("node", pin.nodeId);
   const service = view.get("service", task.serviceId);
   if (stateOf(task) !== TaskState.RUNNING || isLost(node)) return;
-  const isExcluded = service && dataWait(task, pinInputs(service, view));
-  if (isExcluded && !awaitsPrerequisites(service, view)) return;
+  const why = service ? releaseObstacle(task, service, view) : NOT_EXCLUDED;
+  if (why === undefined) return;
   const where = `${storageName(pin.source)} on ${node?.description?.hostname || pin.nodeId}`;
-  const why = isExcluded ? "its update still waits for skein.after" : "drain that node or change the constraints first";
   throw rpcError("FailedPrecondition", `task ${taskContainerName(task)} is running with ${where}: ${why}`);
 }
