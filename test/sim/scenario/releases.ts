@@ -3,11 +3,13 @@ import type { SimCluster } from "../cluster/cluster.ts";
 import type { SimHost } from "../cluster/host.ts";
 import { NESTED_PATH } from "../fakes/machine.ts";
 import { imageOf, repositoryIn, type SimImage } from "../fakes/registry.ts";
-import { type Definition, imageName, JOB_IMAGE, type ServiceName } from "./workload.ts";
+import { type Definition, fullName, imageName, JOB_IMAGE, type ServiceName } from "./workload.ts";
 
 export class Releases {
   readonly #cluster: SimCluster;
   readonly #released = new Map<ServiceName, SimImage[]>();
+  /** What the managers had under a service's tag when it was created, if no registry told the client of another image. */
+  readonly #firstImages = new Set<string>();
   #builds = 0;
 
   constructor(cluster: SimCluster) {
@@ -56,12 +58,16 @@ export class Releases {
   ): (image: SimImage) => boolean {
     if (reference.includes("@")) return ({ digest }) => reference.endsWith(digest);
     if (definition.label?.startsWith("skein.image.source")) return () => true;
-    const { managers, faultyUntil, now } = this.#cluster;
+    const { managers, faultyUntil, now, view } = this.#cluster;
+    if (!view.byName("service", fullName(name)))
+      for (const { id } of managers.flatMap(({ machine }) => machine.images.find(reference) ?? []))
+        this.#firstImages.add(id);
     const isReleased = ({ id }: SimImage) =>
       this.#released.get(definition.formerly ?? name)?.some((one) => one.id === id) === true;
     const asked = definition.image === "built on a manager" && now > faultyUntil + 20_000 ? managers : [manager];
     const held = asked.flatMap(({ machine }) => machine.images.find(reference) ?? []).filter(isReleased);
     // A node that reaches the registry may find a later release under the tag.
-    return (image) => isReleased(image) && held.every(({ build }) => image.build >= build);
+    return (image) =>
+      isReleased(image) ? held.every(({ build }) => image.build >= build) : this.#firstImages.has(image.id);
   }
 }
