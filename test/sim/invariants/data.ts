@@ -4,16 +4,8 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimContainer, SimMount } from "../fakes/machine.ts";
 import { hasSingleWriter } from "../scenario/workload.ts";
-import {
-  allOf,
-  hasFailed,
-  type Invariant,
-  isPlaced,
-  type Observer,
-  REACTION_MS,
-  stateOf,
-  taskName,
-} from "./observer.ts";
+import { allOf, type Invariant, isPlaced, type Observer, REACTION_MS, stateOf, taskName } from "./observer.ts";
+import { watchPenalties } from "./penalties.ts";
 import {
   fits,
   isStateful,
@@ -95,13 +87,13 @@ const managersAwaitTheWriter: Invariant = (swarm, fail) =>
 
 export const oneWriter = allOf(writersDoNotOverlap, managersAwaitTheWriter);
 
-/** The scheduler avoids a node after this many failures of a service. */
-const MAX_FAILURES = 5;
-
 /** The task that this one replaces: the last one to be given up of those that had a node. */
 function predecessorOf(swarm: Observer, task: Task): Task | undefined {
   const { before } = swarm.neighboursOf(task);
-  const ofSlot = before.slice(before.findLastIndex(({ desiredState }) => desiredState === TaskState.REMOVE) + 1);
+  const removed = before.filter(({ desiredState }) => desiredState === TaskState.REMOVE);
+  const removedAt = Math.max(...removed.map((other) => swarm.timesOf(other).givenUp));
+  // A successor that was cancelled before the slot's removal is newer than the task that was removed.
+  const ofSlot = before.filter((other) => !removed.includes(other) && swarm.timesOf(other).givenUp > removedAt);
   const placed = ofSlot.filter(({ nodeId }) => nodeId !== "");
   const last = Math.max(...placed.map((other) => swarm.timesOf(other).givenUp));
   const [predecessor, another] = placed.filter((other) => swarm.timesOf(other).givenUp === last);
@@ -114,8 +106,6 @@ function mayLeave(swarm: Observer, task: Task, predecessor: Task): boolean {
   const home = predecessor.nodeId;
   if (task.startFirst || swarm.timesOf(predecessor).givenUp > swarm.timesOf(task).created) return true;
   if (!fits(swarm, task, home, (other) => !before.includes(other))) return true;
-  const failures = swarm.historyOf(task.serviceId).filter((other) => other.nodeId === home && hasFailed(other));
-  if (failures.length >= MAX_FAILURES) return true;
   const isHeld = swarm.volumeMoves
     .since("", swarm.decidedSince)
     .some((moves) => moves?.some(({ volumes }) => volumes.includes(mountSourceOf(task))));
@@ -129,7 +119,8 @@ function mayLeave(swarm: Observer, task: Task, predecessor: Task): boolean {
 }
 
 /** Without a pin, a stop-first replacement prefers the node of the task that it replaces, and reports leaving its data. */
-export const unpinnedSlotsPreferTheirNode: Invariant = (swarm, fail) =>
+export const unpinnedSlotsPreferTheirNode: Invariant = (swarm, fail) => {
+  const mayBeAvoided = watchPenalties(swarm);
   swarm.onAssignment((task) => {
     const predecessor = isStateful(task) && !swarm.intentOf(task).definition.mode && predecessorOf(swarm, task);
     if (!predecessor || swarm.predatesRestore(predecessor) || swarm.timesOf(predecessor).running >= swarm.decidedSince)
@@ -148,8 +139,10 @@ export const unpinnedSlotsPreferTheirNode: Invariant = (swarm, fail) =>
     if (swarm.cluster.host(task.nodeId) === swarm.cluster.host(predecessor.nodeId)) return;
     if (task.volumeWarning === "" && !swarm.didSince(0, "move", "move volumes off"))
       return fail(`${what}, but nothing reports that`);
-    if (!mayLeave(swarm, task, predecessor)) fail(`${what}, which could take it`);
+    if (!mayBeAvoided(task, predecessor.nodeId) && !mayLeave(swarm, task, predecessor))
+      fail(`${what}, which could take it`);
   });
+};
 
 export const oneCopyCanBeMounted: Invariant = ({ cluster }, fail) =>
   void cluster.points.on(() => {

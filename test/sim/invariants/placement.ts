@@ -6,7 +6,6 @@ import { describeSimVolume } from "../fakes/directories.ts";
 import { hostNameOf } from "../fakes/hardware.ts";
 import { JOB } from "../scenario/workload.ts";
 import {
-  hasFailed,
   type Invariant,
   isActive,
   isLive,
@@ -18,6 +17,7 @@ import {
   reasonOf,
   taskName,
 } from "./observer.ts";
+import { watchPenalties } from "./penalties.ts";
 import {
   awaitsItsData,
   fits,
@@ -33,9 +33,6 @@ import {
   wasJustWanted,
   zoneOf,
 } from "./specs.ts";
-
-/** The scheduler avoids a node after this many failures. */
-const MAX_FAILURES = 5;
 
 export const placementHolds: Invariant = (swarm, fail) =>
   swarm.onAssignment((task) => {
@@ -78,15 +75,7 @@ function mayFollowData(swarm: Observer, task: Task): boolean {
 
 /** By zone if the spec asks for that, then by the service's tasks on the node, then by all of its tasks. */
 export const tasksAreSpread: Invariant = (swarm, fail) => {
-  const fetches: { nodeId: string; task: Task }[] = [];
-  swarm.cluster.imageRequests.on((request) => fetches.push(request));
-  /** A failed fetch counts too, and only a slot's first one leaves a task. */
-  const failuresOn = (nodeId: string, serviceId: string) => {
-    const failed = swarm.historyOf(serviceId).filter(hasFailed);
-    const lacksImage = failed.some((one) => reasonOf(one).includes("No such image"));
-    const requests = lacksImage ? fetches.filter(({ task }) => task.serviceId === serviceId) : [];
-    return [...failed, ...requests].filter((one) => one.nodeId === nodeId).length;
-  };
+  const mayBeAvoided = watchPenalties(swarm);
   swarm.cluster.commits.on((changes) => {
     const assigned = changes.flatMap(({ kind, object, old }) =>
       kind === "task" && isPlaced(object) && old?.nodeId === "" ? object : [],
@@ -101,7 +90,7 @@ export const tasksAreSpread: Invariant = (swarm, fail) => {
             id !== task.nodeId &&
             fits(swarm, task, id) &&
             !(task.preferredNodeId !== "" && missingBindSource(swarm, task, id)) &&
-            failuresOn(id, task.serviceId) < MAX_FAILURES &&
+            !mayBeAvoided(task, id) &&
             isEmptier(swarm, task, id, assigned.length === 1 && task.preferredNodeId === ""),
         );
       if (better) fail(`${taskName(task)} is assigned to ${task.nodeId}, although ${better.id} has fewer tasks`);

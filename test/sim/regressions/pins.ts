@@ -452,4 +452,41 @@ export const pins: Record<string, Scenario> = {
       { do: "release", service: "a" },
     ],
   },
+  "a slot that was scaled away has no predecessor in a cancelled successor": {
+    seed: 261241102,
+    stack: { a: { mount: "volume", stay: false, startFirst: true } },
+    historyLimit: 1,
+    steps: [
+      { do: "scale", service: "a", replicas: 5 },
+      { do: "update --force", service: "a", wait: 0.05 },
+      { do: "rollback", service: "a" },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mistyped: false }, wait: 15 },
+      { do: "rollback", service: "a", wait: 4 },
+    ],
+  },
+  "an unpinned slot may leave a node that keeps failing to fetch its image": {
+    seed: 885583902,
+    stack: {
+      a: {
+        replicas: 4,
+        mount: "volume per slot",
+        stay: false,
+        label: "skein.failover.delay=1m",
+        onFailure: "continue",
+        rollback: { parallelism: 1, delay: 3, monitor: 20 },
+      },
+    },
+    secondWorker: true,
+    historyLimit: 0,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "server", mistyped: false }, wait: 40 },
+      { do: "rollback", service: "a", wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
+      { do: "deploy", wait: 0.05 },
+      { fault: "power loss", host: "a", seconds: 45, wait: 0 },
+      { do: "rollback", service: "a" },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
+      { fault: "container crash", host: "a", wait: 0 },
+    ],
+  },
 };
