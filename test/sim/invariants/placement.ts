@@ -160,13 +160,16 @@ export const refusalsAreTrue: Invariant = (swarm, fail) =>
             .match(/\b(?:cpu|memory|gpu)/g) ?? [];
         if (lacking.some((one) => one !== reservationOf(task)))
           return `${taskName(task)} has not reserved all of this: ${reasonOf(task)}`;
+        // Only a search shows that an external volume needs no pin.
+        const { stay, mount } = swarm.intentOf(task).definition;
+        const maySearch = stay || mount === "external volume";
         // The search before a first pin waits 4 s for the host's former node, and the task keeps its status meanwhile.
-        if (swarm.intentOf(task).definition.stay && swarm.didSince(swarm.now - 8_000, "rejoin")) return [];
+        if (maySearch && swarm.didSince(swarm.now - 8_000, "rejoin")) return [];
         const node = swarm.view
           .all("node")
           .find(({ id }) => (task.nodeId || id) === id && fits(swarm, task, id) && !takesKeptRoom(swarm, task, id));
         // It waits as long for a node that has just returned.
-        if (node && swarm.intentOf(task).definition.stay && !swarm.isAvailable(node.id, 4_000)) return [];
+        if (node && maySearch && !swarm.isAvailable(node.id, 4_000)) return [];
         return node ? `${taskName(task)} has ${reasonOf(task)}, although ${node.id} could take it` : [];
       }),
     fail,

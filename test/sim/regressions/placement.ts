@@ -89,4 +89,15 @@ export const placement: Record<string, Scenario> = {
       { do: "drain", host: "a" },
     ],
   },
+  "a task with an external volume waits for the search on a node that has just returned": {
+    seed: 12153032,
+    stack: { a: { mount: "external volume" } },
+    historyLimit: 1,
+    steps: [
+      { fault: "power loss", host: "a", seconds: 45, wait: 4 },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.hostname==w1" }, wait: 1 },
+      { do: "stack rm", wait: 4 },
+      { do: "deploy" },
+    ],
+  },
 };
