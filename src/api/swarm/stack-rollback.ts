@@ -133,7 +133,7 @@ export function stackRollbackRoutes(api: SwarmApi): ApiRoute[] {
         for (const name of plan.started) await control.startService(findService(control, name).id);
       } catch (error) {
         await storeRelease(control, stack, { ...release, result: "failed" }).catch(() => {});
-        const message = `the rollback failed, and may be partly applied; repeat it: ${messageOf(error)}`;
+        const message = `the rollback failed, and may be partly applied; repeat it with release ${number}: ${messageOf(error)}`;
         throw new SkeinError("unavailable", message);
       }
       await saveRelease(control, stack, release);

@@ -55,7 +55,9 @@ export const saveServices = (control: ControlApi, stack: string): SavedService[]
   });
 
 export const wasRolledBack = ({ number }: ReleaseRecord, releases: readonly ReleaseRecord[]): boolean =>
-  releases.some((later) => later.restores && later.restores.number < number && number < later.number);
+  releases.some(
+    (later) => later.restores && later.result !== "failed" && later.restores.number < number && number < later.number,
+  );
 
 /** The last good release before the present one that was not rolled back. A full rollback counts as its target. */
 export function defaultRollbackTarget(releases: readonly ReleaseRecord[]): ReleaseRecord | undefined {

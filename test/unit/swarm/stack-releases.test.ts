@@ -497,6 +497,17 @@ test("repeating a rollback that has failed is no success", async (t) => {
   await assert.rejects(world.preview({ release: 1 }), /shop_web failed after the rollback to 1/);
 });
 
+test("a rollback that has failed has rolled nothing back, so the next one returns to the release before it", async (t) => {
+  const world = await swarm(t);
+  for (const image of ["app:1", "app:2"]) await world.release({ web: { image } });
+  const { fate } = world;
+  world.fate = (task) => (taskImage(task) === "app:1" ? "fail" : fate(task));
+  await world.rollBack();
+  assert.deepEqual(await world.history(), ["1 ready", "2 ready", "3 failed, rollback to 1"]);
+  await world.rollBack();
+  assert.deepEqual(world.images("web"), ["app:2"]);
+});
+
 test("a deploy that replaces the only service keeps the history", async (t) => {
   const world = await swarm(t);
   await world.release({ web: { image: "app:1" } });
