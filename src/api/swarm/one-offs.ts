@@ -11,10 +11,15 @@ import type { Engine } from "../../engine/types.ts";
 import { modelTask } from "../../swarm/manager/deciding/data/pins/pinned.ts";
 import { allows, boundBy } from "../../swarm/manager/deciding/data/pins/pins.ts";
 import { lastServed } from "../../swarm/manager/deciding/data/placement/predecessor.ts";
-import { isLost } from "../../swarm/manager/common/tasks.ts";
+import { byDigest } from "../../swarm/manager/deciding/orchestrator/fetching/fetch-rules.ts";
+import { isOfVersion } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { isUpdateWaiting } from "../../swarm/manager/deciding/orchestrator/updates/update-status.ts";
+import { isDesiredRunning, isJob, isLost } from "../../swarm/manager/common/tasks.ts";
 import { holdsAgainst, volumeHolds } from "../../swarm/manager/deciding/data/moves/holds.ts";
 import { isOneOff } from "../../swarm/specs/one-off.ts";
+import { prerequisitesOf } from "../../swarm/specs/start-order.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
+import { serviceActivity } from "../../swarm/status/service-activity.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { nodeStorageOf } from "../../swarm/volumes/storage.ts";
@@ -64,6 +69,26 @@ async function dataNode(api: SwarmApi, control: ControlApi, service: Service, ta
   );
 }
 
+/**
+ * The service with the version that its own tasks keep while its update waits for `skein.after`, as after a failed
+ * migration. The update's status lags behind the prerequisites, which the client may have just seen complete.
+ */
+function withServingVersion(service: Service, control: ControlApi): Service {
+  const { spec } = service;
+  if (!spec || !isUpdateWaiting(service)) return service;
+  const tasksOf = ({ id }: Service) => control.tasks().filter(({ serviceId }) => serviceId === id);
+  const isReady = (name: string) => {
+    const other = control.named("service", name);
+    if (!other) return false;
+    const { phase } = serviceActivity(other, tasksOf(other), control.nodes(), control.pins());
+    return phase === "completed" || (phase === "running" && !isJob(other));
+  };
+  const kept = tasksOf(service).find((task) => isDesiredRunning(task) && !isOfVersion(service, task));
+  const task = kept && (byDigest(kept) ?? kept).spec;
+  if (!task || prerequisitesOf(spec).every(isReady)) return service;
+  return { ...service, spec: { ...spec, task: { ...task, networks: spec.task?.networks ?? [] } } };
+}
+
 function requireUsable(node: Node, service: Service, task: Task, control: ControlApi): void {
   const where = `the data of ${nameOf(service)} is on node ${nodeNameOf(node)}`;
   if (isLost(node)) throw unavailable(`${where}, which is down`);
@@ -81,7 +106,7 @@ export function oneOffRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("POST", "/skein/v1/services/:id/run", async (request) => {
       const body = await request.json(oneOffRequest);
       const control = controlOf(api);
-      const service = findService(control, request.params.id);
+      const service = withServingVersion(findService(control, request.params.id), control);
       if (isOneOff(service.spec?.annotations)) throw invalid(`${nameOf(service)} is a one-off itself`);
       const name = body.Name || `${nameOf(service).slice(0, MAX_PREFIX_LENGTH)}-run-${swarmId().slice(-8)}`;
       const spec = oneOffSpec(service, body, name, control.named("network", HTTPS_PROXY)?.id);

@@ -11,6 +11,8 @@ import { listenUnix } from "../../../src/api/http/listen.ts";
 import { Router } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
 import { allSwarmRoutes } from "../../../src/api/swarm/index.ts";
+import { call } from "../../../src/base/engine-client.ts";
+import { str, struct } from "../../../src/base/go-json.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { DeployLock, type NewRelease } from "../../../src/base/stacks/deploy-lock.ts";
 import { isPlanCurrent, planStack, recordStack } from "../../../src/base/stacks/plan.ts";
@@ -22,6 +24,7 @@ import { usesOf } from "../../../src/engine/swarm/images/uses.ts";
 import { proxyNetworkSpec } from "../../../src/swarm/https/proxy-spec.ts";
 import { domainClaims } from "../../../src/swarm/https/sites.ts";
 import { retainedSpecs } from "../../../src/swarm/releases/records.ts";
+import { serviceActivity } from "../../../src/swarm/status/service-activity.ts";
 import { hashes } from "../../support/https/passwords.ts";
 import { containerOf, swarmOf } from "./support/changes.ts";
 
@@ -507,6 +510,36 @@ test("a rollback that has failed has rolled nothing back, so the next one return
   await world.rollBack();
   assert.deepEqual(world.images("web"), ["app:2"]);
 });
+
+for (const isStopped of [false, true]) {
+  test(`a one-off of a ${isStopped ? "stopped" : "running"} service gets no release whose migration has failed`, async (t) => {
+    const world = await swarm(t);
+    const { control, target } = world;
+    const stack = (version: number, job: string): Definitions => ({
+      migrate: { image: `migrate:${job}`, isJob: true },
+      web: { image: `app:${version}`, env: `V=${version}`, labels: { "skein.after": "migrate" } },
+    });
+    const oneOff = async (key: string) => {
+      const created = await call(target, { method: "POST", path: `/skein/v1/services/shop_${key}/run`, body: {} });
+      const { spec } = control.service(struct({ ID: str })(created, "").ID) ?? assert.fail();
+      const { image, env } = containerOf(spec as never);
+      return [image, ...env];
+    };
+    await world.release(stack(1, "1"));
+    await world.release(stack(2, "broken"), "", isStopped ? [{ name: "shop_web", jobs: ["shop_migrate"] }] : []);
+    assert.deepEqual([await oneOff("web"), await oneOff("migrate")], [["app:1", "V=1"], ["migrate:broken"]]);
+
+    // `run` repeats the migration, and continues as soon as that has completed.
+    world.fate = (task) => (taskImage(task) === "migrate:broken" ? "complete" : "run");
+    await control.startService(world.named("migrate").id);
+    const phase = () => {
+      const job = world.named("migrate");
+      return serviceActivity(job, world.store.view.tasksOfService(job.id), control.nodes(), []).phase;
+    };
+    for (let step = 0; step < 10_000 && phase() !== "completed"; step++) await world.run(1);
+    assert.deepEqual(await oneOff("web"), ["app:2", "V=2"]);
+  });
+}
 
 test("a deploy that replaces the only service keeps the history", async (t) => {
   const world = await swarm(t);
