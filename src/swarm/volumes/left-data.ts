@@ -42,6 +42,14 @@ function updateWarnings(before: Service, after: Service, slot: bigint, pins: rea
     }
     const lost = oldMounts.filter((text) => !newMounts.includes(text));
     if (lost.length === 0) return [];
+    const isWhole = (text: string) => !text.includes(" (subpath ");
+    const moved = newMounts.filter(isWhole);
+    if (moved.length > 0 && lost.every(isWhole)) {
+      return (
+        `${dataText(pin)} keeps its files, but ${name} now sees them at ${moved.join(" and ")} instead of ` +
+        `${lost.join(" and ")}. If its program still looks at the earlier path, ${remedy}`
+      );
+    }
     const state = newMounts.length > 0 ? `is now mounted at ${newMounts.join(" and ")}` : "is no longer mounted";
     return (
       `the data that ${name} had at ${lost.join(" and ")} stays behind in ${dataText(pin)}, which ${state}. ` +

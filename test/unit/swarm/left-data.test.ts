@@ -28,13 +28,18 @@ const pins = Object.entries({ data: "n1", "/srv/db": "n2" }).map(([source, nodeI
 const updateTo = (...mounts: ReturnType<typeof mount>[]) =>
   leftDataWarnings(service(mount("data")), service(...mounts), pins).join("\n");
 
-test("an update with another volume, path or subpath says where the data stays", () => {
+test("an update with another volume or subpath says where the data stays", () => {
   for (const mounts of [[mount("other")], [mount("/srv/new")], [mount("")], []]) {
     assert.match(updateTo(...mounts), /db.1 .* stays behind in volume data on n1, which is no longer mounted/);
   }
-  assert.match(updateTo(mount("data", "/new")), /had at \/data .* on n1, which is now mounted at \/new\./);
   assert.match(updateTo(mount("data", "/data", "v2")), /now mounted at \/data \(subpath v2\)/);
   assert.match(updateTo(mount("/srv/db")), /volume data on n1.*\ndb.1 returns to bind mount \/srv\/db on n2/);
+});
+
+test("a volume that only gets another path, as for PostgreSQL 18, leaves nothing behind", () => {
+  const warning = updateTo(mount("data", "/new"));
+  assert.match(warning, /^volume data on n1 keeps its files, but db.1 now sees them at \/new instead of \/data\./);
+  assert.doesNotMatch(warning, /behind/);
 });
 
 test("a Compose project gets its data back by a rollback, because its earlier file may name no volume", () => {
