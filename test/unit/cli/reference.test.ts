@@ -69,7 +69,7 @@ test("skeind --help has examples, with flags that exist", () => {
 });
 
 const row = (term = "", description = "") => `| \`${term}\` | ${description} |\n`;
-const JSON_ROW = row("--json", "print JSON");
+const jsonRows = [row("--json", "print JSON"), row("--json", "print the result as JSON")];
 const nameOf = (path: readonly string[]) => ["skein", ...path].join(" ");
 
 async function reference(introduction: string): Promise<string> {
@@ -78,8 +78,9 @@ async function reference(introduction: string): Promise<string> {
   const commands = describeCommands(program).slice(1);
   const optionRows = ({ options }: CommandDescription) =>
     options.map(({ flags, description }) => row(flags, description));
-  /** The page's introduction describes the connection options and the plain `--json` once. */
-  const isGeneral = (line: string) => line === JSON_ROW || introduction.includes(line);
+  /** The page's introduction describes the connection options, the plain `--json` and other common options once. */
+  const isGeneral = (line: string) => jsonRows.includes(line) || introduction.includes(line);
+  const isConnection = ({ flags }: { flags: string }) => /--(?:host|context) /.test(flags);
   const rowsOf = (command: CommandDescription) => [
     ...(byPath.get(nameOf(command.path))?.registeredArguments ?? []).flatMap(({ description }, at) =>
       description ? [row(command.args[at], description)] : [],
@@ -100,10 +101,12 @@ async function reference(introduction: string): Promise<string> {
     const shared = table("For every subcommand", sharedRows(name));
     if (!runs) return [head, ...shared];
     const options = optionRows(command);
+    const common = command.options.filter(({ flags, description }) => introduction.includes(row(flags, description)));
     const synopsis = [
       name,
-      options.some((line) => introduction.includes(line)) && "[connection]",
-      options.includes(JSON_ROW) && "[--json]",
+      common.some(isConnection) && "[connection]",
+      ...common.filter((option) => !isConnection(option)).map(({ flags }) => `[${/--[\w-]+/.exec(flags)}]`),
+      options.some((line) => jsonRows.includes(line)) && "[--json]",
       !options.every(isGeneral) && "[options]",
       ...args,
     ];
