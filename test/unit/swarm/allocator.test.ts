@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { NetworkSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NetworkSchema, NodeSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { EndpointSpec_ResolutionMode, NetworkSpecSchema, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatSubnet, overlaps, parseIpv4, parseIpv4Subnet } from "../../../src/base/net/address.ts";
@@ -117,7 +117,7 @@ test("an ip-range limits allocation, and a claim is exclusive", () => {
 
 test("networks get consecutive subnets and VNIs; foreign subnets are jumped over", () => {
   const state = new AllocatorState();
-  const pools: DefaultPools = { subnets: [cidr("10.0.0.0/8")], size: 24, seed: "swarm" };
+  const pools: DefaultPools = { subnets: [cidr("10.0.0.0/8")], hosts: [], size: 24, seed: "swarm" };
   const plan = (id: string, spec: Parameters<typeof create<typeof NetworkSpecSchema>>[1] = {}) => {
     const network = planNetwork(create(NetworkSchema, { id, spec: create(NetworkSpecSchema, spec) }), state, pools);
     state.apply({ action: "update", kind: "network", object: network, old: undefined }, 0);
@@ -135,7 +135,7 @@ test("networks get consecutive subnets and VNIs; foreign subnets are jumped over
   assert.deepEqual(plan("own", own), ["10.0.6.0/24", "77"]);
   assert.deepEqual(plan("e"), ["10.0.7.0/24", "4101"], "a user's number is not counted on from");
   const tiny = new AllocatorState();
-  const exhausted = { subnets: [cidr("10.0.0.0/23")], size: 24, seed: "swarm" };
+  const exhausted = { subnets: [cidr("10.0.0.0/23")], hosts: [], size: 24, seed: "swarm" };
   const grow = (id: string) => {
     const network = planNetwork(create(NetworkSchema, { id }), tiny, exhausted);
     tiny.apply({ action: "update", kind: "network", object: network, old: undefined }, 0);
@@ -146,7 +146,7 @@ test("networks get consecutive subnets and VNIs; foreign subnets are jumped over
 });
 
 test("dual stack: a generated subnet, paired task addresses, reservations in either family", () => {
-  const pools: DefaultPools = { subnets: [cidr("10.0.0.0/8")], size: 24, seed: "swarm" };
+  const pools: DefaultPools = { subnets: [cidr("10.0.0.0/8")], hosts: [], size: 24, seed: "swarm" };
   const made = (spec: Parameters<typeof create<typeof NetworkSpecSchema>>[1]) => {
     const state = new AllocatorState();
     const id = "n1";
@@ -353,6 +353,26 @@ test("concurrent networks that request the same subnet, or one that is about to 
   const subnets = world.store.view.all("network").map((one) => one.ipam?.configs[0]?.subnet);
   assert.deepEqual(subnets.sort(), ["10.0.0.0/24", "10.0.1.0/24", "10.0.2.0/24", "10.9.0.0/24"]);
   await assert.rejects(make("e", "10.9.0.0/16"), overlap);
+  world.close();
+});
+
+test("an automatic subnet contains no node's address, and a requested one may", async () => {
+  const world = await createWorld();
+  await world.store.update((tx) => {
+    // A swarm's first manager has no session yet when its first networks are allocated.
+    tx.create("node", create(NodeSchema, { id: "manager", managerStatus: { addr: "10.0.1.2:2377" } }));
+    tx.create("node", create(NodeSchema, { id: "worker", status: { addr: "10.0.2.7" } }));
+  });
+  await world.run(100);
+  const subnetOf = async (name: string, configs: { subnet: string }[]) => {
+    const { id } = await world.control.createNetwork(
+      create(NetworkSpecSchema, { annotations: { name }, ipam: { configs } }),
+    );
+    await world.run(100);
+    return world.store.view.get("network", id)?.ipam?.configs[0]?.subnet;
+  };
+  assert.equal(await subnetOf("automatic", []), "10.0.3.0/24");
+  assert.equal(await subnetOf("requested", [{ subnet: "10.0.2.0/24" }]), "10.0.2.0/24");
   world.close();
 });
 

@@ -7,6 +7,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { parseIpv4Subnet } from "../../../../base/net/address.ts";
+import { hostOfAddress } from "../../../../base/net/host-port.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
 import type { Logger } from "../../../../base/log.ts";
 import { type AnyObject, type ObjectKind, type ObjectOf, versionOf } from "../../../store/objects.ts";
@@ -155,7 +156,11 @@ export class Allocator {
     const cluster = this.#store.view.get("cluster", this.#clusterId);
     const configured = cluster?.defaultAddressPool.length ? cluster.defaultAddressPool : [DEFAULT_POOL];
     const subnets = configured.flatMap((cidr) => parseIpv4Subnet(cidr) ?? []);
-    return { subnets, size: cluster?.subnetSize || DEFAULT_SIZE, seed: this.#clusterId };
+    const hosts = this.#store.view
+      .all("node")
+      .flatMap(({ status, managerStatus }) => [status?.addr ?? "", hostOfAddress(managerStatus?.addr ?? "")])
+      .flatMap((address) => parseIpv4Subnet(`${address}/32`) ?? []);
+    return { subnets, hosts, size: cluster?.subnetSize || DEFAULT_SIZE, seed: this.#clusterId };
   }
 
   /** Plans all dirty objects of one kind and writes them in chunks. */

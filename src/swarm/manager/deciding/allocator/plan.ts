@@ -49,6 +49,8 @@ export class CannotAllocate extends Error {
 
 export interface DefaultPools {
   readonly subnets: Subnet[];
+  /** The nodes' own addresses. A subnet that contained one would hide that node's LAN from the tasks. */
+  readonly hosts: readonly Subnet[];
   readonly size: number;
   /** The seed from which this swarm's IPv6 subnets are derived. */
   readonly seed: string;
@@ -75,7 +77,9 @@ export function planNetwork(network: Network, state: AllocatorState, pools: Defa
   const requested: IPAMConfig[] = ipv4.length > 0 ? ipv4 : [create(IPAMConfigSchema)];
   const taken: Subnet[] = [];
   const configs = requested.map((config) => {
-    const subnet = config.subnet ? parseIpv4Subnet(config.subnet) : state.freeSubnet(pools.subnets, pools.size, taken);
+    const subnet = config.subnet
+      ? parseIpv4Subnet(config.subnet)
+      : state.freeSubnet(pools.subnets, pools.size, [...taken, ...pools.hosts]);
     if (!subnet)
       throw new CannotAllocate(
         config.subnet ? `invalid subnet ${config.subnet}` : "no free subnet is left in the default address pools",
