@@ -106,8 +106,9 @@ interface Mount {
   readonly TmpfsOptions?: object;
 }
 
-/** Labels do not count: `docker stack deploy` adds one to every volume. */
-const hasOptions = ({ VolumeOptions, BindOptions, TmpfsOptions }: Mount): boolean =>
+/** Whether a line cannot express the mount. Labels do not count: `docker stack deploy` adds one to every volume. */
+const hasOptions = ({ Type = "volume", VolumeOptions, BindOptions, TmpfsOptions }: Mount): boolean =>
+  !["volume", "bind", "tmpfs"].includes(Type) ||
   Object.entries({ ...VolumeOptions, ...BindOptions, ...TmpfsOptions }).some(([key, set]) => key !== "Labels" && set);
 
 const mountText = ({ Source, Target, ReadOnly, Type }: Mount): string =>
@@ -240,9 +241,9 @@ export const fields: readonly Field[] = [
       // Without its options, an NFS volume would become an empty local one, and a subpath the whole volume.
       const mountsOf = (document: unknown) => list(at(document, ...container, "Mounts")) as readonly Mount[];
       const after = mounts.write(spec, text);
-      const edited = mountsOf(spec).find(
-        (old) => hasOptions(old) && mountsOf(after).some((now) => now !== old && now.Target === old.Target),
-      );
+      // Any new line may be the edited form of a missing one.
+      const hasNewLine = mountsOf(after).some((now) => !mountsOf(spec).includes(now));
+      const edited = hasNewLine && mountsOf(spec).find((old) => hasOptions(old) && !mountsOf(after).includes(old));
       if (edited)
         throw new Error(`the mount at ${edited.Target} has options that the form cannot show; use Edit as JSON`);
       return after;

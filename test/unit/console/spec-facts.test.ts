@@ -209,6 +209,11 @@ test("editing a mount's line never drops its options", () => {
     { TmpfsOptions: { SizeBytes: 1024 } },
   ])
     assert.throws(() => edit(options), /use Edit as JSON/);
+  assert.throws(() => edit({ Type: "image" }), /use Edit as JSON/);
+  const remote = put({}, [...container, "Mounts"], [{ Type: "volume", Source: "a", Target: "/a", VolumeOptions: nfs }]);
+  for (const line of ["a:/b", "b:/a", "b:/b"]) assert.throws(() => field.write(remote, line), /use Edit as JSON/, line);
+  assert.equal(field.read(field.write(remote, "a:/a\nb:/b")), "a:/a\nb:/b");
+  assert.equal(at(field.write(remote, ""), ...container, "Mounts"), undefined);
   const labelled = edit({ VolumeOptions: { Labels: { "com.docker.stack.namespace": "shop" } } });
   assert.partialDeepStrictEqual(at(labelled, ...container, "Mounts"), [{ ReadOnly: true }]);
 });
