@@ -3,7 +3,7 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { ListedSecret } from "../../src/console-server/types.ts";
 import { apiRequest, useApi } from "../api.ts";
-import { at, editsBetween, type FieldChange } from "../edits.ts";
+import { at, editsBetween, type FieldChange, mergedSpec } from "../edits.ts";
 import { type Field, fields, specFrom } from "../form.ts";
 import { byName, reasonIn } from "../format.ts";
 import { navigate, serviceAt } from "../router.ts";
@@ -55,13 +55,13 @@ interface EditProps {
 export function EditService({ id, name, spec, close }: EditProps) {
   const [draft, setDraft] = useState<Draft>({ typed: {} });
   const [edits, setEdits] = useState<readonly FieldChange[]>();
-  // A refusal may be a conflict. The next preview then shows the other user's values as the ones that it replaces.
+  // A refusal may be a conflict. The next preview then applies the draft's changes to the other user's spec.
   const [wasRefused, setRefused] = useState(false);
   const submit = async (after: unknown) => {
-    const changes = editsBetween(spec, after);
-    if (changes.length === 0) throw new Error("No changes to apply.");
     const current = wasRefused ? at(await apiRequest(`/api/services/${id}`), "Spec") : spec;
-    setEdits(changes.map((change) => ({ ...change, from: at(current, ...change.path) })));
+    const changes = editsBetween(current, mergedSpec(spec, after, current));
+    if (changes.length === 0) throw new Error("No changes to apply.");
+    setEdits(changes);
   };
   const back = (isRefused: boolean) => {
     setRefused(wasRefused || isRefused);

@@ -249,6 +249,30 @@ test("an edit changes only what was typed, and no refusal loses it", async () =>
   assert.deepEqual(await sent, { ...spec, TaskTemplate: { ContainerSpec: { ...container, ...changed } } });
 });
 
+test("an edit that is repeated after a conflict keeps the other user's entries", async () => {
+  await open("/services/db");
+  await button("Edit …").click();
+  await page.getByLabel("Environment").fill('PW=mine\nPEM="a\\nb"\nMINE=1');
+  await page.getByLabel("Labels").fill("mine=1");
+  const specWith = (Env: string[], Labels: object) => ({
+    ...spec,
+    Labels,
+    TaskTemplate: { ContainerSpec: { ...container, Env } },
+  });
+  const Spec = specWith(["PW=theirs", "THEIRS=1"], { theirs: "1" });
+  engine.routes.set("GET /services/db", () => ({ ID: "db", Version: { Index: 2 }, Spec }));
+  browser.expectFailures(/plan 409/);
+  await button("Preview changes").click();
+  await page.getByText("was changed concurrently").waitFor();
+  await button("Back to the form").click();
+
+  const { promise: sent, resolve } = Promise.withResolvers<unknown>();
+  engine.routes.set("POST /services/db/update", (_, body) => resolve(body) ?? {});
+  await button("Preview changes").click();
+  await button("Apply").click();
+  assert.deepEqual(await sent, specWith(["PW=mine", "THEIRS=1", "MINE=1"], { theirs: "1", mine: "1" }));
+});
+
 test("a stack's variables are read as in a .env file", async () => {
   await open("/stacks");
   await button("Deploy a Compose file …").click();
