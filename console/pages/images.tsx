@@ -1,7 +1,7 @@
 /** The Images page: the images of all nodes. */
 import type { NodeImage } from "../../src/console-server/types.ts";
 import type { PinnedImageRow } from "../../src/diagnostics/rows/types.ts";
-import { Ago, Table } from "../components/common.tsx";
+import { Ago, ServiceLinks, Table } from "../components/common.tsx";
 import { isUsed, Listing, NodeLinks, Removal, Users, usersText, useStored } from "../components/storage.tsx";
 import { matches, parseFilter } from "../filter.ts";
 import { byName, bytes, list } from "../format.ts";
@@ -12,15 +12,17 @@ export function ImagesPage() {
   const terms = parseFilter(stored.filter, ["name", "id", "node", "user"]);
   const services = [...useTopic("services").rows.values()];
   /** No registry has such an image, so a service or its rollback depends on the nodes' copies. */
+  const pinnedBy = (id: string) =>
+    services
+      .filter(({ pinnedImages = {} }) =>
+        Object.values<readonly PinnedImageRow[]>(pinnedImages)
+          .flat()
+          .some((image) => image.id === id),
+      )
+      .map(({ name }) => name);
   const warningFor = (id: string) => {
-    const users = services.filter(({ pinnedImages = {} }) =>
-      Object.values<readonly PinnedImageRow[]>(pinnedImages)
-        .flat()
-        .some((image) => image.id === id),
-    );
-    return users.length > 0
-      ? `No registry has it, and ${list(users.map(({ name }) => name))} needs it to run or roll back.`
-      : "";
+    const users = pinnedBy(id);
+    return users.length > 0 ? `No registry has it, and ${list(users)} needs it to run or roll back.` : "";
   };
   const union = (lists: readonly (readonly string[])[]) => [...new Set(lists.flat())].sort();
   const all = [...Map.groupBy(stored.items, ({ id }) => id)].map(([id, copies]) => {
@@ -33,6 +35,7 @@ export function ImagesPage() {
       short: id.replace("sha256:", "").slice(0, 12),
       services: union(copies.map((copy) => copy.services)),
       containers: union(copies.map((copy) => copy.containers)),
+      neededBy: union([pinnedBy(id), ...copies.map((copy) => copy.namedBy)]),
       nodes: copies.map(({ node }) => node).sort(byName),
     };
   });
@@ -47,7 +50,7 @@ export function ImagesPage() {
           name: one.names.join(" "),
           id: one.id,
           node: one.nodes.map(({ name }) => name).join(" "),
-          user: usersText(one),
+          user: usersText({ ...one, services: [...one.services, ...one.neededBy] }),
         },
         terms,
       ),
@@ -79,7 +82,13 @@ export function ImagesPage() {
                 <NodeLinks nodes={nodes} />
               </td>
               <td>
-                <Users users={image} />
+                {!isUsed(image) && image.neededBy.length > 0 ? (
+                  <span class="soft">
+                    no container; needed to run or roll back <ServiceLinks names={image.neededBy} />
+                  </span>
+                ) : (
+                  <Users users={image} />
+                )}
               </td>
               <td class="tight">{bytes(copies[0]?.size ?? 0)}</td>
               <td class="soft tight">

@@ -3,6 +3,7 @@
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { SkeinError } from "../base/errors.ts";
 import { anything, dict, int, list, optional, str, struct } from "../base/go-json.ts";
+import { familiar, isImageReference, withDefaultTag } from "../base/image-reference.ts";
 import { STACK_LABEL } from "../base/policy/identity.ts";
 import { recordAudit } from "./audit.ts";
 import { queryAcrossNodes } from "./node-queries.ts";
@@ -28,10 +29,9 @@ const volumesShape = struct({
     }),
   ),
 });
-const containerSpec = struct({ Mounts: list(struct({ Source: str })) });
-const servicesShape = list(
-  struct({ Spec: struct({ Name: str, TaskTemplate: struct({ ContainerSpec: containerSpec }) }) }),
-);
+const containerSpec = struct({ Image: str, Mounts: list(struct({ Source: str })) });
+const serviceSpec = struct({ Name: str, TaskTemplate: struct({ ContainerSpec: containerSpec }) });
+const servicesShape = list(struct({ Spec: serviceSpec, PreviousSpec: optional(serviceSpec) }));
 const imagesShape = list(struct({ Id: str, RepoTags: list(str), RepoDigests: list(str), Size: int, Created: int }));
 
 const resource = optional(struct({ Kind: str, Value: anything }));
@@ -68,15 +68,22 @@ function usersOf(containers: Containers = []): ResourceUsers {
   };
 }
 
-/** Lists the named volumes in the specs of services. A service that is scaled to zero has no container that shows them. */
-async function volumesInSpecs(target: EngineAddress, signal: AbortSignal): Promise<Map<string, Set<string>>> {
+type Services = ReturnType<typeof servicesShape>;
+
+/** A service that is scaled to zero has no container that shows what it uses. */
+async function servicesOf(target: EngineAddress, signal: AbortSignal): Promise<Services> {
   const services = await call(target, { path: "/services", signal }).catch((error) => {
     // The engine is not a manager.
     if (error instanceof SkeinError && error.code === "unavailable") return [];
     throw error;
   });
+  return servicesShape(services, "");
+}
+
+/** Lists the named volumes in the specs of services. */
+function volumesInSpecs(services: Services): Map<string, Set<string>> {
   const users = new Map<string, Set<string>>();
-  for (const { Spec } of servicesShape(services, "")) {
+  for (const { Spec } of services) {
     // `skein deploy` names a replica's volume in a branch of a template.
     for (const name of Spec.TaskTemplate.ContainerSpec.Mounts.flatMap(({ Source }) =>
       Source.split(/\{\{(?:if|else).*?\}\}/),
@@ -113,12 +120,25 @@ async function volumesOf(
   }));
 }
 
-async function imagesOf(get: Get): Promise<NodeImage[]> {
+/** Lists the images that services run or roll back to, by the names that an engine lists: a digest hides the tag. */
+const imagesInSpecs = (services: Services) =>
+  services.flatMap(({ Spec, PreviousSpec = Spec }) =>
+    [Spec, PreviousSpec]
+      .map(({ TaskTemplate }) => TaskTemplate.ContainerSpec.Image)
+      .map((image) => ({
+        service: Spec.Name,
+        image: isImageReference(image) ? familiar(withDefaultTag(image)) : image,
+      })),
+  );
+
+async function imagesOf(get: Get, inSpecs: ReturnType<typeof imagesInSpecs>): Promise<NodeImage[]> {
+  const byName = Map.groupBy(inSpecs, ({ image }) => image);
   const images = imagesShape(await get("/images/json"), "");
   const byImage = Map.groupBy(await containersOf(get), ({ ImageID }) => ImageID);
   return images.map(({ Id, RepoTags, RepoDigests, Size, Created }) => ({
     id: Id,
     names: RepoTags.length > 0 ? RepoTags : RepoDigests,
+    namedBy: [Id, ...RepoTags, ...RepoDigests].flatMap((name) => byName.get(name) ?? []).map(({ service }) => service),
     size: Size,
     created: Created * 1000,
     ...usersOf(byImage.get(Id)),
@@ -140,10 +160,13 @@ export function nodeResourceRoutes(target: EngineAddress): ConsoleRoute[] {
     consoleRoute("viewer", "GET", "/api/usage", (request) => across(request, (get) => get("/skein/v1/usage"))),
     consoleRoute("viewer", "GET", "/api/volumes", async (request) => {
       const measure = request.query.has("sizes");
-      const inSpecs = await volumesInSpecs(target, request.signal);
+      const inSpecs = volumesInSpecs(await servicesOf(target, request.signal));
       return across(request, (get) => volumesOf(get, measure, inSpecs), measure ? MEASURE_TIMEOUT_MS : undefined);
     }),
-    consoleRoute("viewer", "GET", "/api/images", (request) => across(request, imagesOf)),
+    consoleRoute("viewer", "GET", "/api/images", async (request) => {
+      const inSpecs = imagesInSpecs(await servicesOf(target, request.signal));
+      return across(request, (get) => imagesOf(get, inSpecs));
+    }),
     consoleRoute("viewer", "GET", "/api/devices/:node", async ({ params: { node = "" }, signal }) =>
       pageJson(devicesOf(await call(target, { path: `/nodes/${encodeURIComponent(node)}`, signal }))),
     ),

@@ -61,6 +61,8 @@ export interface NodeImage extends ResourceUsers {
   readonly id: string;
   /** Its tags, or else its digest references. */
   readonly names: readonly string[];
+  /** The services whose current or previous spec names it. */
+  readonly namedBy: readonly string[];
   readonly size: number;
   readonly created: number;
 }

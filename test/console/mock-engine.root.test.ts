@@ -273,6 +273,33 @@ test("an edit that is repeated after a conflict keeps the other user's entries",
   assert.deepEqual(await sent, specWith(["PW=mine", "THEIRS=1", "MINE=1"], { theirs: "1", mine: "1" }));
 });
 
+test("an image without a container is unused only if no service needs it to run or roll back", async () => {
+  const digest = (digit: number) => `sha256:${String(digit).repeat(64)}`;
+  const running = (Image: string) => ({ Name: "cron", TaskTemplate: { ContainerSpec: { Image } } });
+  engine.routes.set("GET /services", () => [
+    { ID: "db", Spec: spec },
+    { ID: "cron", Spec: running(`app:2@${digest(2)}`), PreviousSpec: running(`docker.io/library/app:1@${digest(1)}`) },
+  ]);
+  const previous = [{ id: digest(7), platform: "linux/amd64", node: "m" }];
+  engine.setTable("services", [{ ...service, pinnedImages: { current: [], previous } }]);
+  engine.routes.set("GET /images/json", () => [
+    { Id: digest(3), RepoTags: ["redis:latest"] },
+    { Id: digest(4), RepoTags: ["previous:1"], RepoDigests: [`app@${digest(1)}`] },
+    { Id: digest(5), RepoDigests: [`app@${digest(2)}`] },
+    { Id: digest(6), RepoTags: ["app:2"] },
+    { Id: digest(7) },
+  ]);
+  engine.routes.set("GET /containers/json", () => []);
+  setNodes({ state: "down" });
+  await open("/images");
+  const column = async (index: number) => (await page.locator(`tbody td:nth-child(${index})`).allInnerTexts()).sort();
+  const needed = (name: string) => `no container; needed to run or roll back ${name}`;
+  await page.getByText(needed("db")).nth(1).waitFor();
+  assert.deepEqual(await column(4), [needed("cron"), needed("cron"), needed("db"), needed("db"), "unused"]);
+  await page.getByRole("searchbox").fill("user:unused");
+  await eventually("the filter applies", async () => (await column(1)).join() === "app:2");
+});
+
 test("a stack's variables are read as in a .env file", async () => {
   await open("/stacks");
   await button("Deploy a Compose file …").click();
