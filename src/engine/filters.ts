@@ -1,6 +1,7 @@
 /** Matches list and prune filters by Docker's rules. */
 import { invalid } from "../base/errors.ts";
 import { safeRegExp } from "../base/safe-regexp.ts";
+import { parseTimestamp } from "./time.ts";
 import type { Filters } from "./types.ts";
 
 /** Throws Docker's error for a filter name that is not in `known`. */
@@ -49,6 +50,13 @@ function hasLabel(have: Readonly<Record<string, string>>, wanted: string): boole
   const equals = wanted.indexOf("=");
   if (equals < 0) return Object.hasOwn(have, wanted);
   return have[wanted.slice(0, equals)] === wanted.slice(equals + 1);
+}
+
+/** The creation time after which a prune spares objects. */
+export function pruneLimit(filters: Filters, now: number): number {
+  const [until, ...others] = filters.get("until") ?? [];
+  if (others.length > 0) throw invalid("more than one until filter specified");
+  return until === undefined ? Number.POSITIVE_INFINITY : parseTimestamp(until, now);
 }
 
 /** Parses a boolean filter ("dangling=true"). Returns undefined if it is absent. */

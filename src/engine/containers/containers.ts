@@ -5,8 +5,8 @@ import { SkeinError } from "../../base/errors.ts";
 import { mentions } from "../../base/storage/unreadable-records.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
-import { knownFilters, labels, withoutLabels } from "../filters.ts";
-import { parseRfc3339, parseTimestamp } from "../time.ts";
+import { knownFilters, labels, pruneLimit, withoutLabels } from "../filters.ts";
+import { parseRfc3339 } from "../time.ts";
 import type { Containers } from "../types.ts";
 import { emitContainer } from "./event-attributes.ts";
 import { archives } from "./files/archive.ts";
@@ -76,8 +76,7 @@ export function createContainers(
     update: async (ref, change) => update(ctx, get(ref), change),
     async prune(filters) {
       knownFilters(filters, ["label", "label!", "until"]);
-      const [until] = filters.get("until") ?? [];
-      const before = until === undefined ? Number.POSITIVE_INFINITY : parseTimestamp(until, ctx.clock.now());
+      const before = pruneLimit(filters, ctx.clock.now());
       const ContainersDeleted: string[] = [];
       let SpaceReclaimed = 0;
       for (const container of ctx.registry.all()) {

@@ -7,7 +7,7 @@ import type { Image, Progress, RemovedPart } from "../../runtime/types.ts";
 import type { Container } from "../store/container.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
-import { flag, knownFilters, labels, withoutLabels } from "../filters.ts";
+import { flag, knownFilters, labels, pruneLimit, withoutLabels } from "../filters.ts";
 import { parseRfc3339, parseTimestamp } from "../time.ts";
 import type { Filters, Images, Json } from "../types.ts";
 import { commit } from "./commit.ts";
@@ -196,8 +196,7 @@ export function createImages(ctx: EngineContext, pinnedByServices: () => Promise
     async prune(filters) {
       knownFilters(filters, ["dangling", "label", "label!", "until"]);
       const danglingOnly = flag(filters, "dangling") ?? true;
-      const [until] = filters.get("until") ?? [];
-      const before = until === undefined ? Number.POSITIVE_INFINITY : parseTimestamp(until, ctx.clock.now());
+      const before = pruneLimit(filters, ctx.clock.now());
       const pinned = await pinnedByServices();
       const inUse = await usersOf(ctx);
       const pruned = await store.prune((image) => {

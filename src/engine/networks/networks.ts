@@ -7,9 +7,9 @@ import { isDriver, type NetworkSpec } from "../../network/types.ts";
 import type { EngineContext } from "../context.ts";
 import { networkWithDefaults } from "../defaults.ts";
 import { emitPrune } from "../events.ts";
-import { exact, flag, knownFilters, labels, pattern, withoutLabels } from "../filters.ts";
+import { exact, flag, knownFilters, labels, pattern, pruneLimit, withoutLabels } from "../filters.ts";
 import type { NetworkCreate } from "../request-schemas.ts";
-import { parseRfc3339, parseTimestamp, rfc3339Nano } from "../time.ts";
+import { parseRfc3339, rfc3339Nano } from "../time.ts";
 import type { Filters, Networks } from "../types.ts";
 import { addressUsage, allocatedOn } from "./address-usage.ts";
 import { containersMap, encryptionMap, networkDocument, servicesMap } from "./documents.ts";
@@ -108,8 +108,7 @@ export function createNetworks(ctx: EngineContext): Networks {
 
     async prune(filters) {
       knownFilters(filters, ["label", "label!", "until"]);
-      const [until] = filters.get("until") ?? [];
-      const before = until === undefined ? Number.POSITIVE_INFINITY : parseTimestamp(until, ctx.clock.now());
+      const before = pruneLimit(filters, ctx.clock.now());
       const deleted: string[] = [];
       for (const spec of ctx.networks.all()) {
         const createdAt = parseRfc3339(spec.created) ?? 0;

@@ -49,6 +49,16 @@ test("a prune leaves a container that is in the middle of its restart", async ()
   assert.equal(containers.state(id).status, "running");
 });
 
+test("a prune with two time limits is refused, and removes nothing", async () => {
+  await using host = await testHost();
+  const { containers, images, networks } = host.engine;
+  await containers.create(request({ name: "/web" }));
+  const filters = new Map([["until", ["2100-01-01", "24h"]]]);
+  for (const objects of [containers, images, networks])
+    await assert.rejects(objects.prune(filters), /more than one until filter specified/);
+  assert.equal(containers.state("web").status, "created");
+});
+
 test("names are unique, and Docker's error names the owner", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
