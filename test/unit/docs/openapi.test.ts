@@ -7,7 +7,10 @@ import { generateOpenApi } from "../../support/openapi.ts";
 import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
 
 /** The steps that managers ask of nodes, which no user calls. */
-const betweenNodes = /\/v1\/(?:transfers|images|https\/node)\b/;
+const betweenNodes =
+  /\/v1\/(?:transfers|images|https\/node|doctor\/(?:facts|listeners)|node\/port-probe|trace\/\{step|problems|store)\b/;
+/** The other sentences describe parameters. */
+const firstSentence = (text: string) => text.split(/(?<=\.) /)[0];
 
 test("docs/openapi.json describes exactly the routes that the daemon serves, and docs/reference/api.md those for users", async () => {
   const document = generateOpenApi();
@@ -34,18 +37,18 @@ test("docs/openapi.json describes exactly the routes that the daemon serves, and
   assertGenerated("docs/openapi.json", `${JSON.stringify(document, undefined, 1)}\n`);
   const rows = operations
     .filter(({ route }) => !betweenNodes.test(route))
-    .map((one) => `| \`${one.route}\` | ${one.summary} | ${"x-remote" in one ? "yes" : ""} |`);
+    .map((one) => `| \`${one.route}\` | ${firstSentence(one.summary)} | ${"x-remote" in one ? "yes" : ""} |`);
   const page = `# API
 
-The daemon serves these routes next to Docker's, on the same sockets. [openapi.json](../openapi.json) has their parameters and
+The daemon serves these routes next to Docker's, on the same sockets. [openapi.json](../openapi.json) has their full descriptions, parameters and
 response schemas. Both files are generated: \`npm test -- unit/docs --update\`. Later versions only add routes, fields and values.
 
 \`\`\`sh
 curl --unix-socket /run/skein/docker.sock http://skein/skein/v1/status
 \`\`\`
 
-A manager can call the remote routes on [any other node](../internals/protocols.md#reverse-tunnels). Those under \`transfers\`, \`images\` and
-\`https/node\` are Skein's own requests to a node, and only openapi.json lists them.
+A manager can call the remote routes on [any other node](../internals/protocols.md#reverse-tunnels). Only openapi.json lists the requests that
+managers make for themselves.
 
 | Route | Purpose | Remote |
 |---|---|---|
