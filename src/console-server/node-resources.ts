@@ -120,29 +120,38 @@ async function volumesOf(
   }));
 }
 
-/** Lists the images that services run or roll back to, by the names that an engine lists: a digest hides the tag. */
+/** The name under which an engine lists an image. A digest hides the tag. */
+const listedName = (image: string): string => (isImageReference(image) ? familiar(withDefaultTag(image)) : image);
+
+/** Lists the images that services run or roll back to. */
 const imagesInSpecs = (services: Services) =>
   services.flatMap(({ Spec, PreviousSpec = Spec }) =>
-    [Spec, PreviousSpec]
-      .map(({ TaskTemplate }) => TaskTemplate.ContainerSpec.Image)
-      .map((image) => ({
-        service: Spec.Name,
-        image: isImageReference(image) ? familiar(withDefaultTag(image)) : image,
-      })),
+    [Spec, PreviousSpec].map(({ TaskTemplate }) => ({
+      service: Spec.Name,
+      image: listedName(TaskTemplate.ContainerSpec.Image),
+    })),
   );
 
 async function imagesOf(get: Get, inSpecs: ReturnType<typeof imagesInSpecs>): Promise<NodeImage[]> {
-  const byName = Map.groupBy(inSpecs, ({ image }) => image);
   const images = imagesShape(await get("/images/json"), "");
-  const byImage = Map.groupBy(await containersOf(get), ({ ImageID }) => ImageID);
-  return images.map(({ Id, RepoTags, RepoDigests, Size, Created }) => ({
-    id: Id,
-    names: RepoTags.length > 0 ? RepoTags : RepoDigests,
-    namedBy: [Id, ...RepoTags, ...RepoDigests].flatMap((name) => byName.get(name) ?? []).map(({ service }) => service),
-    size: Size,
-    created: Created * 1000,
-    ...usersOf(byImage.get(Id)),
-  }));
+  const uses = (await containersOf(get)).flatMap((container) => {
+    const mounted = container.Mounts.flatMap(({ Type, Name }) => (Type === "image" ? listedName(Name) : []));
+    return [container.ImageID, ...mounted].map((image) => ({ container, image }));
+  });
+  const containers = Map.groupBy(uses, ({ image }) => image);
+  const specs = Map.groupBy(inSpecs, ({ image }) => image);
+  return images.map(({ Id, RepoTags, RepoDigests, Size, Created }) => {
+    const keys = [Id, ...RepoTags, ...RepoDigests];
+    const users = new Set(keys.flatMap((key) => containers.get(key) ?? []).map(({ container }) => container));
+    return {
+      id: Id,
+      names: RepoTags.length > 0 ? RepoTags : RepoDigests,
+      namedBy: keys.flatMap((key) => specs.get(key) ?? []).map(({ service }) => service),
+      size: Size,
+      created: Created * 1000,
+      ...usersOf([...users]),
+    };
+  });
 }
 
 export function nodeResourceRoutes(target: EngineAddress): ConsoleRoute[] {

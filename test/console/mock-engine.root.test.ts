@@ -288,14 +288,16 @@ test("an image without a container is unused only if no service needs it to run 
     { Id: digest(5), RepoDigests: [`app@${digest(2)}`] },
     { Id: digest(6), RepoTags: ["app:2"] },
     { Id: digest(7) },
+    { Id: digest(8), RepoTags: ["assets:latest"] },
   ]);
-  engine.routes.set("GET /containers/json", () => []);
+  engine.routes.set("GET /containers/json", () => [{ Names: ["/site"], Mounts: [{ Type: "image", Name: "assets" }] }]);
   setNodes({ state: "down" });
   await open("/images");
   const column = async (index: number) => (await page.locator(`tbody td:nth-child(${index})`).allInnerTexts()).sort();
   const needed = (name: string) => `no container; needed to run or roll back ${name}`;
   await page.getByText(needed("db")).nth(1).waitFor();
-  assert.deepEqual(await column(4), [needed("cron"), needed("cron"), needed("db"), needed("db"), "unused"]);
+  const services = ["cron", "cron", "db", "db"].map(needed);
+  assert.deepEqual(await column(4), ["container site", ...services, "unused"]);
   await page.getByRole("searchbox").fill("user:unused");
   await eventually("the filter applies", async () => (await column(1)).join() === "app:2");
 });
