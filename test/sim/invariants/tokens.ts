@@ -118,9 +118,13 @@ export class Tokens {
   /** A release applies to the services that share the volumes, and to those that share their other volumes. */
   #forgetGroupOf(name: string): void {
     const { view } = this.#swarm;
+    // A service belongs to the group as soon as its spec does, even if its update still waits.
+    const versions = view
+      .all("task")
+      .flatMap((task) => [task, { ...task, spec: view.get("service", task.serviceId)?.spec?.task }]);
     const uses = [
       ...this.all,
-      ...view.all("task").flatMap((task) => mountSourcesOf(task).map((volume) => ({ service: nameOf(task), volume }))),
+      ...versions.flatMap((task) => mountSourcesOf(task).map((volume) => ({ service: nameOf(task), volume }))),
     ];
     const group = new Set([name]);
     for (const member of group) {

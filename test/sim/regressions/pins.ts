@@ -489,4 +489,18 @@ export const pins: Record<string, Scenario> = {
       { fault: "container crash", host: "a", wait: 0 },
     ],
   },
+  "a release applies to the group that a waiting update joins": {
+    seed: 356667598,
+    stack: { a: { mount: "shared volume" }, b: { mount: "static files" }, c: {} },
+    historyLimit: 0,
+    steps: [
+      {
+        do: "edit and deploy",
+        service: "c",
+        change: { mount: "shared volume", secondMount: "read-only static files" },
+      },
+      { do: "drain", host: "m2" },
+      { do: "release", service: "c" },
+    ],
+  },
 };
