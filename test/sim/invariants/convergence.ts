@@ -75,11 +75,17 @@ function shouldFindItsNode(swarm: Observer, task: Task): boolean {
   const { definition } = swarm.intentOf(task);
   // It chooses the zone first, without regard to failures.
   if (task.spec?.placement?.preferences.length) return false;
-  // A restore may have put the slot's data on another node.
+  // A pinned slot stays with the data that an earlier version has written, or that a restore has put on another node.
+  const hasRunHere = swarm.containers
+    .values()
+    .some(
+      ({ host, startedAt, mounts }) =>
+        host === hostNameOf(task.nodeId) && startedAt && mounts.some(({ source }) => source === mountSourceOf(task)),
+    );
   const hasDataHere = swarm.pins.some(
     (pin) => !pin.provisional && pin.nodeId === task.nodeId && pin.source === mountSourceOf(task),
   );
-  if (definition.stay && hasDataHere && swarm.didSince(0, "run a job")) return false;
+  if (definition.stay && hasDataHere && (hasRunHere || swarm.didSince(0, "run a job"))) return false;
   const needsThatNode =
     reasonOf(task).includes(special.path) ||
     (definition.program === "works on one node" && !definition.stay && swarm.containers.has(task.id));

@@ -503,4 +503,28 @@ export const pins: Record<string, Scenario> = {
       { do: "release", service: "c" },
     ],
   },
+  "a pinned slot stays with its data although only another node has its new bind source": {
+    seed: 990149224,
+    stack: {
+      a: {
+        replicas: 2,
+        mount: "volume",
+        constraint: "node.hostname!=m1",
+        parallelism: 2,
+        delay: 3,
+        failureRatio: 0.5,
+        onFailure: "continue",
+      },
+    },
+    secondWorker: true,
+    historyLimit: 0,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { readsHostPath: true }, wait: 15 },
+      { do: "scale", service: "a", replicas: 1, wait: 1 },
+      { do: "edit and deploy", service: "a", change: { readsHostPath: true }, wait: 40 },
+      { do: "edit all and deploy", wait: 0.05 },
+      { do: "rollback", service: "a" },
+      { do: "edit and deploy", service: "a", change: { reserve: "cpu", port: "ingress" }, wait: 15 },
+    ],
+  },
 };
