@@ -527,4 +527,14 @@ export const pins: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { reserve: "cpu", port: "ingress" }, wait: 15 },
     ],
   },
+  "a successor that has failed for good does not hide where its slot last served": {
+    seed: 67727659,
+    stack: { a: { healthCheck: true, mount: "volume", stay: false, startFirst: true, restart: "none" } },
+    historyLimit: 0,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "crashes later" }, wait: 8 },
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "crashes while starting" }, wait: 8 },
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "worker" }, wait: 30 },
+    ],
+  },
 };

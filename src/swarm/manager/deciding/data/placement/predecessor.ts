@@ -18,10 +18,10 @@ const writtenSources = (task: Task): string[] =>
 
 /**
  * The `predecessor` of the task that replaces this one. A task that is given up before its node has reported its start
- * does not count as the volume's last user.
+ * does not count as the volume's last user, and neither does a successor that never took over.
  */
 export function asPredecessor(task: Task): Predecessor | undefined {
-  const sources = hasStarted(task) ? writtenSources(task) : [];
+  const sources = hasStarted(task) && !task.neverHeldSlot ? writtenSources(task) : [];
   return sources.length > 0 ? create(PredecessorSchema, { nodeId: task.nodeId, sources }) : task.predecessor;
 }
 
