@@ -177,7 +177,7 @@ export class SimDaemon {
     link[1].closed.on(manager.daemon.process.killed.on(() => link[1].close()));
     // The port stands for the certificate: it tells which of the host's node IDs is calling.
     return grpcConnection(link, `${this.#host.address}:${this.#host.nodeIds.length - 1}`, (method) => {
-      if (method.localName === "heartbeat") this.#host.lastHeartbeatAt = this.#cluster.now;
+      if (method.localName === "heartbeat") this.#host.heartbeats.push(this.#cluster.now);
       if (method.localName === "session") this.#host.lastSessionAt = this.#cluster.now;
       return leader.handlerOf(method);
     });

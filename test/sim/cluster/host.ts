@@ -28,8 +28,8 @@ export class SimHost {
   canMoveVolumes = true;
   /** What its next daemon does not advertise, like an older version. */
   readonly lacksFeatures = new Set<string>();
-  /** When a leader last received its heartbeat. */
-  lastHeartbeatAt = 0;
+  /** When a leader has received its heartbeats. */
+  readonly heartbeats = [0];
   lastSessionAt = 0;
   /** The end of its latest power loss or partition, and of its latest fault of any kind. They may lie in the future. */
   offlineUntil = 0;

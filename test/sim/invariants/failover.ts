@@ -25,7 +25,8 @@ export const silentNodesKeepTheirTasks: Invariant = (swarm, fail) =>
     if (!old || !isUp(old) || task.desiredState !== TaskState.SHUTDOWN || !wasWorking(swarm, task)) return;
     const node = swarm.view.get("node", task.nodeId);
     if (!node || !isDown(node) || hasOtherCause(swarm, task)) return;
-    const { lastHeartbeatAt, nodeId } = swarm.cluster.host(task.nodeId);
+    const { heartbeats, nodeId } = swarm.cluster.host(task.nodeId);
+    const lastHeartbeatAt = heartbeats.at(-1) ?? 0;
     const isStillSilent = nodeId === node.id && lastHeartbeatAt < swarm.nodes.lastBecame(node.id, isDown);
     if (!isStillSilent || !swarm.isPrompt(lastHeartbeatAt) || !swarm.isWithin(RETURN_MS, lastHeartbeatAt)) return;
     const endsRun = (service: Service) =>

@@ -13,19 +13,22 @@ const REPORT_MS = 3_000;
 /** Above the longest grace period of a scenario. */
 const LONGEST_STOP_MS = 120_000;
 
-export const respondingNodesAreNotDown: Invariant = ({ cluster }, fail) =>
-  void cluster.changes.on(({ kind, object, old }) => {
+export const respondingNodesAreNotDown: Invariant = (swarm, fail) =>
+  void swarm.cluster.changes.on(({ kind, object, old }) => {
     if (
       kind !== "node" ||
       object.status?.state !== NodeStatus_State.DOWN ||
       old?.status?.state === NodeStatus_State.DOWN
     )
       return;
-    const { offlineUntil, lastHeartbeatAt, nodeId } = cluster.host(object.id);
-    const silentMs = Math.round(cluster.now - lastHeartbeatAt);
+    const { cluster, decidedSince } = swarm;
+    const { offlineUntil, heartbeats, nodeId } = cluster.host(object.id);
+    // A silence may have ended while the decision was being written.
+    const times = [...heartbeats.slice(heartbeats.findLastIndex((at) => at < decidedSince)), cluster.now];
+    const silentMs = Math.round(Math.max(...times.map((at, index) => at - (times[index - 1] ?? at))));
     if (nodeId !== object.id || cluster.now < offlineUntil + AFTERMATH_MS) return;
     if (silentMs >= SILENCE_MS && cluster.now < cluster.faultyUntil + AFTERMATH_MS) return;
-    fail(`${object.id} is Down although its host responds; its last heartbeat arrived ${silentMs} ms ago`);
+    fail(`${object.id} is Down although its host responds; it was silent for ${silentMs} ms`);
   });
 
 export const allocationsAreUnique: Invariant = (swarm, fail) =>
