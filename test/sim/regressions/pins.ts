@@ -537,4 +537,38 @@ export const pins: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { mistyped: false, program: "worker" }, wait: 30 },
     ],
   },
+  "a pending task stays with its data although the next release mounts no volume": {
+    seed: 1024887057,
+    stack: {
+      a: {
+        replicas: 2,
+        program: "crashes later",
+        mount: "volume",
+        spreadOverZones: true,
+        reserve: "memory",
+        network: true,
+      },
+      b: {
+        image: "pushed by a manager",
+        healthCheck: true,
+        grace: 70,
+        mount: "plugin",
+        parallelism: 0,
+        restartDelay: 12,
+        maxConcurrent: 1,
+        constraint: "node.role==manager",
+        spreadOverZones: true,
+        reserve: "memory",
+        serves: "clients and peers",
+        stay: true,
+      },
+    },
+    steps: [
+      { do: "keep pruning", host: "w1" },
+      { do: "edit and deploy", service: "b", change: { program: "crashes while starting" } },
+      { do: "deploy" },
+      { do: "pause", host: "m2", wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { mount: "image's volume" } },
+    ],
+  },
 };

@@ -203,3 +203,18 @@ script("no task goes to the node from which its volume has moved away", { a: dat
   await world.play({ do: "activate", host: home, wait: 20 });
   assert.deepEqual(world.nodesOf("a"), [home]);
 });
+
+script(
+  "a version that is kept for skein.after stays with its data, although the waiting release mounts no volume",
+  { a: { program: "never healthy", healthCheck: true }, b: database },
+  async (world) => {
+    const home = world.homeOf("b");
+    await world.play(
+      { do: "edit and deploy", service: "b", change: { mount: "socket", after: true } },
+      { fault: "power loss", host: home, seconds: 60, wait: 50 },
+    );
+    assert.match(world.shown("b"), new RegExp(`waiting for node ${home}, which has volume b_data`));
+    await world.play(later);
+    assert.deepEqual(world.nodesOf("b"), [home]);
+  },
+);

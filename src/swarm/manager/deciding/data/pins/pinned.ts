@@ -67,6 +67,16 @@ export const staysByDefault = (service: Service): boolean => pinnedBy(service).i
 
 export const staysByRequest = (service: Service): boolean => stays(service) && !staysByDefault(service);
 
+/**
+ * The service as it places this task. A release that mounts nothing to pin ends the pin, but a task of the earlier version
+ * still needs its data.
+ */
+export function serviceForTask(task: Task, service: Service): Service {
+  if (stays(service) || !service.spec || !writesPlainVolume(task, service)) return service;
+  const earlier = { ...service, spec: { ...service.spec, task: task.spec } };
+  return stays(earlier) ? earlier : service;
+}
+
 /** The task's storage that the service's pin covers. The task may be of an earlier version. */
 export function coveredStorage(task: Task, service: Service): TaskStorage[] {
   if (!stays(service)) return [];

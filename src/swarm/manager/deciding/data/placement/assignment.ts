@@ -12,7 +12,7 @@ import { isSameReport } from "../copies/requests.ts";
 import { admitJob } from "../moves/access.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
 import { keptHostnameFor } from "../pins/host-names.ts";
-import { coveredStorage, pinnedBy, stays, staysByDefault } from "../pins/pinned.ts";
+import { coveredStorage, pinnedBy, serviceForTask, stays, staysByDefault } from "../pins/pinned.ts";
 import { allows, pinnedSources, requiredData, requiredVolumes, storedPins, withPins } from "../pins/pins.ts";
 import { hasPinRecords, pinRecordOf, pinsChangedBy, writePins } from "../pins/records.ts";
 import { startCheckFor } from "../pins/start-checks.ts";
@@ -55,7 +55,8 @@ function admitTask(
   wall: number,
   remarks: PinnedPlacement["remarks"],
 ): Partial<Task> | undefined {
-  const service = tx.get("service", task.serviceId);
+  const current = tx.get("service", task.serviceId);
+  const service = current && serviceForTask(task, current);
   if (volumeHoldOn(tx, task, node.id)) return undefined;
   if (isAccessTask(task)) return admitJob(tx, task, node.id, wall);
   // The service was removed a moment ago. Without it, nothing protects the task's data.
@@ -85,7 +86,8 @@ function admitTask(
 }
 
 /** Whether the task's pins override its preferred node. They may have changed since that was chosen. */
-export const isPlacedByPins = (task: Task, service: Service): boolean => coveredStorage(task, service).length > 0;
+export const isPlacedByPins = (task: Task, service: Service): boolean =>
+  coveredStorage(task, serviceForTask(task, service)).length > 0;
 
 /** Whether a change may end a wait for data. This skips most status reports, since each retry reads every service. */
 export const mayConcernData = ({ kind, object }: StoreChange): boolean =>

@@ -19,7 +19,7 @@ import { awaitedNode } from "../copies/awaited.ts";
 import { pinsForJob } from "../moves/first-restore.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
 import { migrationWait } from "../pins/before-migration.ts";
-import { stays, coveredStorage, staysByDefault } from "../pins/pinned.ts";
+import { serviceForTask, stays, coveredStorage, staysByDefault } from "../pins/pinned.ts";
 import { hasPinRecords } from "../pins/records.ts";
 import { replicaWait } from "../writers/replicas.ts";
 import { writerWait, writerWaitOn } from "../writers/waits.ts";
@@ -89,13 +89,14 @@ export class PinnedPlacer {
     return new PinnedPlacer(view, this.#pins);
   }
 
-  /** Like `placeTasks`. `service` is the tasks' service. */
+  /** Like `placeTasks`. `current` is the tasks' service. */
   placeAll(
     tasks: readonly Task[],
     all: NodeInfo[],
     now: number,
-    service = this.#view.get("service", tasks[0]?.serviceId ?? ""),
+    current = this.#view.get("service", tasks[0]?.serviceId ?? ""),
   ): PinnedPlacement[] {
+    const service = current && tasks[0] && serviceForTask(tasks[0], current);
     if (this.#awaited && (tasks.some(isAccessTask) || (service && stays(service)))) {
       const explanation = `waiting for node ${nodeNameOf(this.#awaited)} to report its volumes to the restored managers`;
       return [{ placements: [], unplaced: [...tasks], explanation }];
