@@ -143,7 +143,14 @@ export const separateReplicasShareNoVolume: Invariant = (swarm, fail) =>
   swarm.onAssignment((task) => {
     const isSeparate = (service: Service | undefined) =>
       labelsOf(service)["skein.replica.volumes"] === "separate" && pinOf(swarm, service);
-    const isGuarded = swarm.services.since(task.serviceId, 0).every((service) => !service || isSeparate(service));
+    // Replicas that have shared a volume keep it, also after `stack rm` or under another name.
+    const { formerly } = swarm.intentOf(task).definition;
+    const names = [nameOf(task), formerly && fullName(formerly)];
+    const serviceIds = new Set(
+      swarm.tasks.values().flatMap((other) => (names.includes(nameOf(other)) ? [other.serviceId] : [])),
+    );
+    const versions = [...serviceIds].flatMap((id) => swarm.services.since(id, 0));
+    const isGuarded = versions.every((service) => !service || isSeparate(service));
     if (!isGuarded || swarm.didSince(0, "unpin", "restore")) return;
     for (const container of swarm.cluster.host(task.nodeId).machine.running) {
       const other = swarm.taskOf(container);

@@ -206,4 +206,16 @@ export const writers: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
     ],
   },
+  "replicas that have shared a volume keep it after stack rm, although they are declared separate": {
+    seed: 568619316,
+    stack: { a: { mount: "volume", multipleWriters: true } },
+    historyLimit: 0,
+    steps: [
+      { do: "scale", service: "a", replicas: 3 },
+      { do: "edit and deploy", service: "a", change: { replicas: 3, replicaVolumes: "separate" } },
+      { do: "stack rm", wait: 4 },
+      { do: "deploy" },
+      { do: "edit and deploy", service: "a", change: { replicas: 2, multipleWriters: true } },
+    ],
+  },
 };
