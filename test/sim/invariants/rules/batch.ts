@@ -10,6 +10,7 @@ import {
   hasFailed,
   type Invariant,
   isSameVersion,
+  isLive,
   isUp,
   isWanted,
   type Observer,
@@ -131,12 +132,9 @@ const trialsDoNotStall: Invariant = (swarm, fail) => {
       return created >= since && hasExited(task) && ended < givenUp && !isOutdated(task, service);
     };
     const isOutOfReach = ({ slot, nodeId }: Task) => slot === 0n && !swarm.isAvailable(nodeId, 0);
-    // A pause that coincides with the slot's turn leaves it down. Another turn would exceed the parallelism.
+    // A pause does not end a turn whose task has yet to run. Another turn would exceed the parallelism.
     const isCaughtInTurn = (task: Task) =>
-      isWanted(task) &&
-      task.status?.state === TaskState.PENDING &&
-      isSameVersion(task, service) &&
-      swarm.neighboursOf(task).before.length > 0;
+      isLive(task) && !isUp(task) && isSameVersion(task, service) && swarm.neighboursOf(task).before.length > 0;
     const holdsNothingUp = (slot: Task[]) => {
       const last = slot.at(-1) as Task;
       if (waiting.some(({ id }) => id === last.id) || last.desiredState === TaskState.REMOVE) return true;
