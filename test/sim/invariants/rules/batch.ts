@@ -134,7 +134,7 @@ const trialsDoNotStall: Invariant = (swarm, fail) => {
     const isOutOfReach = ({ slot, nodeId }: Task) => slot === 0n && !swarm.isAvailable(nodeId, 0);
     // A pause does not end a turn whose task has yet to run. Another turn would exceed the parallelism.
     const isCaughtInTurn = (task: Task) =>
-      isLive(task) && !isUp(task) && isSameVersion(task, service) && swarm.neighboursOf(task).before.length > 0;
+      isLive(task) && !isUp(task) && !isOutdated(task, service) && swarm.neighboursOf(task).before.length > 0;
     const holdsNothingUp = (slot: Task[]) => {
       const last = slot.at(-1) as Task;
       if (waiting.some(({ id }) => id === last.id) || last.desiredState === TaskState.REMOVE) return true;
