@@ -107,3 +107,17 @@ script(
     assert.equal(world.homeOf("b"), world.homeOf("a"));
   },
 );
+
+script(
+  "separate replicas spread, although another service has all of its own on their first one's volume",
+  {
+    a: { replicas: 3, mount: "shared volume", serves: "clients" },
+    b: { replicas: 0, mount: "shared volume", maxPerNode: 1 },
+  },
+  async (world) => {
+    await world.play({ do: "scale", service: "b", replicas: 3 });
+    const nodes = new Set(world.nodesOf("b"));
+    assert.equal(nodes.size, 3);
+    assert.ok(nodes.has(world.homeOf("a")));
+  },
+);

@@ -80,15 +80,16 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
   const members = storage.length > 0 ? groupMembers(service, view) : [];
   const sharing = replicasShareNode(service, members, own) ? "shared" : "separate";
   const spreads = sharing === "separate" && own.length > 0;
-  const isFollowed = (pin: VolumePin) =>
-    !isExcluded(pin) && !(spreads && pin.serviceName !== name && pin.slot !== task.slot);
   const model = withMounts(task, mounts, sharing);
-  const followed = direct.filter(isFollowed);
-  // A further replica that spreads follows nothing but a pin of its own slot number.
-  const bound = boundBy(followed, name, model).filter(([pin]) => !spreads || pin?.slot === task.slot);
   const written = new Set(writtenStorage(model).flatMap(({ source, isLocalVolume }) => (isLocalVolume ? source : [])));
   const others = separatesReplicas(service) ? own.filter(({ source }) => written.has(source)) : [];
   const taken = new Set(others.map(({ nodeId }) => nodeId));
+  const isOfOtherReplica = (pin: VolumePin) => pin.slot !== task.slot || taken.has(pin.nodeId);
+  const isFollowed = (pin: VolumePin) =>
+    !isExcluded(pin) && !(spreads && pin.serviceName !== name && isOfOtherReplica(pin));
+  const followed = direct.filter(isFollowed);
+  // A further replica that spreads follows nothing but a pin of its own slot number.
+  const bound = boundBy(followed, name, model).filter(([pin]) => !spreads || pin?.slot === task.slot);
   const warning = own.length + bound.length > 0 ? "" : exclusionWarning(direct.filter(isExcluded));
   if (bound.length > 0 || spreads || members.length === 0) return { model, bound, followers: [], taken, warning };
 
