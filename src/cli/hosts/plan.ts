@@ -130,8 +130,8 @@ function planNotes(plan: SetupPlan): string[] {
   if (users.length > 0) notes.push(`Added to the group docker, which is root access to the host: ${users.join(", ")}.`);
   if (taking("install").length > 0)
     notes.push(
-      "The bundled containerd and runc come from Debian, and are past their upstream support. For production, also install " +
-        "supported releases in /usr/local/bin; Skein then uses those.",
+      "The bundled containerd comes from Debian, and is past its upstream support. For production, also install " +
+        "a supported release in /usr/local/bin; Skein then uses that.",
     );
   if (taking("create swarm", "join").length === 0) return notes;
   notes.push(encryptionNote(plan));

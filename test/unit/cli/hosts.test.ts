@@ -141,7 +141,7 @@ test("the plan warns of root access and old runtimes, and of public addresses if
     });
   assert.match(
     textAt("203.0.113.1"),
-    /root access.*upstream support.*encrypted with WireGuard.*for host in 203\.0\.113\.1;/s,
+    /root access.*bundled containerd comes.*upstream support.*encrypted with WireGuard.*for host in 203\.0\.113\.1;/s,
   );
   assert.doesNotMatch(textAt("192.168.0.1"), /ufw/);
   assert.match(textAt("192.168.0.1"), /is unencrypted by default, because no module\./);
