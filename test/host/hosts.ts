@@ -1,26 +1,19 @@
 /** `skein hosts` on systemd machines: refusals, firewalls, interruptions, the upgrade of a 0.6 swarm, and a removal. The tests build on each other. */
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
-import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { bundles } from "../../packaging/tree.ts";
 import { hasKernelFeature } from "../../src/kernel/feature.ts";
-import { earlierCheckout } from "../support/earlier-version.ts";
+import { earlierPackage, RELEASE_0_6 } from "../support/earlier-version.ts";
 import { boxImage, openSite } from "../support/machine.ts";
 import { builtPackage, packageOf, repacked, version } from "../support/package.ts";
 import { Workstation } from "../support/rented/servers.ts";
 import { eventually } from "../support/wait.ts";
 
-const RELEASE_0_6 = "f2eb8beb";
 const ADD = "skein hosts add --package /srv/old admin@one root@two admin@three";
 const UPGRADE = "skein hosts upgrade --yes --package /srv/new";
 
-const oldPackage = join(earlierCheckout(RELEASE_0_6), "packages/skein_0.6.0_amd64.deb");
-if (!existsSync(oldPackage))
-  execFileSync("bin/node", ["packaging/build.ts", "--format", "deb", "--arch", "amd64"], {
-    cwd: earlierCheckout(RELEASE_0_6),
-  });
+const oldPackage = earlierPackage(RELEASE_0_6, "0.6.0");
 const site = await openSite("10.63.42.0/24");
 after(() => site[Symbol.asyncDispose]());
 const laptop = await Workstation.boot(site);

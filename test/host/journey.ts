@@ -6,46 +6,19 @@ import { after, test } from "node:test";
 import { parse } from "yaml";
 import { singleQuoted } from "../../src/base/quoting.ts";
 import { packageOf, repacked, root, version } from "../support/package.ts";
-import { blockUnder, commandsIn, DOMAIN, openShop, secondRelease } from "../support/rented/shop.ts";
-import { despiteErrors, eventually, hold } from "../support/wait.ts";
+import { blockUnder, commandsIn, DOMAIN, openShop, secondRelease, until } from "../support/rented/shop.ts";
 
 const NEXT_VERSION = `${version}.1`;
-/** An alert needs two minutes, and may wait another for related problems. */
-const ALERT_TIMEOUT_MS = 6 * 60_000;
 const held = new AsyncDisposableStack();
 after(() => held.disposeAsync());
 const shop = await openShop(held, "10.63.41.0/24");
 const { laptop, rent, chat, servers, rentServers, withStandIns, typed, type, follow } = shop;
-const { visitor, visit, addNote, alerts } = shop;
+const { visitor, visit, addNote, assertRows, seenDuring, alerts } = shop;
 
 const firstServer = () => servers[0] ?? assert.fail("no server is left");
 const hostOf = (service: string) =>
   firstServer().run(`docker service ps -f desired-state=running --format '{{.Node}}' shop_${service} | sort -u`);
 const swarmKeys = () => firstServer().run("docker swarm ca | sha256sum && docker swarm join-token -q manager");
-const until = (what: string, check: () => Promise<unknown>) => eventually(what, despiteErrors(check), ALERT_TIMEOUT_MS);
-async function assertRows(): Promise<void> {
-  for (const server of servers) await until(`${server.name} stores a note`, () => addNote(server));
-  assert.deepEqual(await shop.lostNotes(firstServer()), []);
-}
-
-/** Returns the pages that visitors of all servers saw during the action, and their errors. */
-async function seenDuring(action: () => Promise<unknown>): Promise<string[]> {
-  const seen = new Set<string>();
-  let isOver = false;
-  const visitors = servers.map(async (server) => {
-    while (!isOver) {
-      seen.add(
-        await addNote(server)
-          .then(() => visit(server))
-          .catch((error) => `${server.name}: ${error}`),
-      );
-      await hold("the pace of a visitor", 500);
-    }
-  });
-  await action().finally(() => (isOver = true));
-  await Promise.all(visitors);
-  return [...seen].sort();
-}
 
 test("the README's eight commands give a site with HTTPS, a backup in an HTTPS bucket, and alerts", async () => {
   await rentServers("one", "two", "three");
@@ -74,7 +47,7 @@ test("the CI workflow migrates and releases without a failed request or an alert
     const path = secrets[/secrets\.(\w+)/.exec(String(value))?.[1] ?? ""];
     return `export ${name}=${singleQuoted(laptop.machine.read(`home/anna/${path}`).trimEnd())}\n`;
   });
-  for (const [path, text] of Object.entries(secondRelease)) laptop.write(`shop/${path}`, text);
+  shop.write(secondRelease);
   await laptop.machine.run("cp -r ~anna/shop ~runner/checkout && rm ~runner/checkout/.env && chown -R runner: ~runner");
   await laptop.run(withStandIns(install.run), "runner");
   const database = () => firstServer().run("docker service ps -q shop_db");

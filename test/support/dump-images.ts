@@ -19,7 +19,7 @@ export const dumpImagesArchive = (): Promise<string> =>
   cachedArchive("dump", async () => [await standIn("postgres"), await restic()]);
 
 /**
- * Serves `directory`/s3/bucket over HTTPS, with the guide's keys. Load `archives` in their order: the last one gives
+ * Serves `directory`/s3/bucket over HTTPS and HTTP, with the guide's keys. Load `archives` in their order: the last one gives
  * restic's image the bucket's CA, as the original has the public ones.
  */
 export async function serveBucket(directory: string, address: string) {
@@ -28,7 +28,14 @@ export async function serveBucket(directory: string, address: string) {
   const trusting = join(directory, "restic.tar");
   await writeArchive(trusting, [await restic(readFileSync(server.ca, "utf8"))]);
   const archives = [await dumpImagesArchive(), trusting];
-  const access = ["--addr", `${address}:9000`, "--auth-key", "KEY-ID,SECRET-KEY"];
+  const access = [
+    "--addr",
+    `tls://${address}:9000`,
+    "--addr",
+    `http://${address}:9001`,
+    "--auth-key",
+    "KEY-ID,SECRET-KEY",
+  ];
   const files = ["--cert", server.cert, "--key", server.key, "--config", "", "--cache-dir", join(directory, "cache")];
   const child = spawn(join(s3Programs(), "bin/rclone"), ["serve", "s3", ...access, ...files, join(directory, "s3")], {
     stdio: "ignore",
@@ -37,6 +44,7 @@ export async function serveBucket(directory: string, address: string) {
   await eventually("the S3 server listens", async () => (await probePort(address, 9000)) === "accepted");
   return {
     url: `https://${address}:9000/bucket`,
+    plainUrl: `http://${address}:9001/bucket`,
     archives,
     [Symbol.asyncDispose]: async () => void (child.kill() && (await exited)),
   };

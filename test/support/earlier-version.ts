@@ -6,6 +6,8 @@ import { madeOnce } from "./fixture-cache.ts";
 
 const root = join(import.meta.dirname, "../..");
 
+export const RELEASE_0_6 = "f2eb8beb";
+
 /** Returns the path of its `skeind`. */
 export const earlierDaemon = (commit: string): string => join(earlierCheckout(commit), "bin/skeind");
 
@@ -14,6 +16,15 @@ export function earlierCheckout(commit: string): string {
   const dir = join(root, ".cache", `skein-${commit}`);
   if (!existsSync(dir)) madeOnce(() => existsSync(dir) || build(commit, dir));
   return dir;
+}
+
+/** Returns the path of its .deb, with the Node.js and the programs that it bundled. */
+export function earlierPackage(commit: string, version: string): string {
+  const cwd = earlierCheckout(commit);
+  const file = join(cwd, `packages/skein_${version}_amd64.deb`);
+  if (!existsSync(file))
+    execFileSync("bin/node", ["packaging/build.ts", "--format", "deb", "--arch", "amd64"], { cwd });
+  return file;
 }
 
 function build(commit: string, dir: string): void {

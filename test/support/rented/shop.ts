@@ -4,9 +4,15 @@ import { singleQuoted } from "../../../src/base/quoting.ts";
 import { readPage } from "../guide.ts";
 import { Visitor } from "../https/client.ts";
 import type { Machine } from "../machine.ts";
+import { despiteErrors, eventually, hold } from "../wait.ts";
 import { openWorld } from "./world.ts";
 
 export const DOMAIN = "shop.example.com";
+/** An alert needs two minutes, and may wait another for related problems. */
+const ALERT_TIMEOUT_MS = 6 * 60_000;
+
+export const until = (what: string, check: () => Promise<unknown>) =>
+  eventually(what, despiteErrors(check), ALERT_TIMEOUT_MS);
 
 export function blocksUnder(heading: string, language: string, page = readPage("install.md")): string[] {
   const section = page.split(/^## /m).find((text) => text.startsWith(heading)) ?? "";
@@ -24,7 +30,7 @@ export const commandsIn = (block: string) =>
     .split("\n")
     .map((line) => line.replace(/ +#.*/, ""));
 
-const cgi = (script: string) => `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\n${script}\n`;
+export const cgi = (script: string) => `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\n${script}\n`;
 
 /** The user's own application. A request to /cgi-bin/note?N stores the upload N and its row, and /cgi-bin/notes needs both. */
 const application = {
@@ -50,12 +56,12 @@ CMD ["httpd", "-f", "-p", "3000", "-h", "/www"]\n`,
   "www/cgi-bin/notes": cgi('cd /app/uploads && cat /dev/null $(psql $DATABASE_URL -Atc "select n from notes")'),
 };
 
-/** The files of the project, by their paths. */
-export const shopProject = () => ({
+/** The files of the project, by their paths. `read` returns a page of the manual. */
+export const shopProject = (read = readPage) => ({
   ...application,
-  "pg-dump.yml": readPage("examples/pg-dump.yml"),
-  "compose.yaml": blockUnder("3.", "yaml"),
-  ".env": blockUnder("3.", "ini"),
+  "pg-dump.yml": read("examples/pg-dump.yml"),
+  "compose.yaml": blockUnder("3.", "yaml", read("install.md")),
+  ".env": blockUnder("3.", "ini", read("install.md")),
 });
 
 /** A release whose requests fail unless its migration has run. */
@@ -118,6 +124,30 @@ export async function openShop(held: AsyncDisposableStack, subnet: string, certi
     return expected.filter((note) => !stored.has(note));
   }
 
+  async function assertRows(): Promise<void> {
+    for (const server of servers) await until(`${server.name} stores a note`, () => addNote(server));
+    assert.deepEqual(await lostNotes(servers[0] ?? assert.fail("no server is left")), []);
+  }
+
+  /** Returns the pages that visitors of all servers saw during the action, and their errors. */
+  async function seenDuring(action: () => Promise<unknown>): Promise<string[]> {
+    const seen = new Set<string>();
+    let isOver = false;
+    const visitors = servers.map(async (server) => {
+      while (!isOver) {
+        seen.add(
+          await addNote(server)
+            .then(() => visit(server))
+            .catch((error) => `${server.name}: ${error}`),
+        );
+        await hold("the pace of a visitor", 500);
+      }
+    });
+    await action().finally(() => (isOver = true));
+    await Promise.all(visitors);
+    return [...seen].sort();
+  }
+
   const alerts = (list: "problems" | "ended"): string[] =>
     chat
       .bodies("/topic")
@@ -132,7 +162,11 @@ export async function openShop(held: AsyncDisposableStack, subnet: string, certi
     );
   }
 
-  for (const [path, text] of Object.entries(shopProject())) laptop.write(`shop/${path}`, withStandIns(text));
+  function write(files: Record<string, string>): void {
+    for (const [path, text] of Object.entries(files)) laptop.write(`shop/${path}`, withStandIns(text));
+  }
+
+  write(shopProject());
   return {
     ...world,
     servers,
@@ -145,6 +179,10 @@ export async function openShop(held: AsyncDisposableStack, subnet: string, certi
     visit,
     addNote,
     lostNotes,
+    assertRows,
+    seenDuring,
+    acknowledged,
+    write,
     alerts,
   };
 }

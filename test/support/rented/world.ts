@@ -48,5 +48,5 @@ export async function openWorld(held: AsyncDisposableStack, subnet: string, cert
       echo '{ "registry-mirrors": ["http://${outside}:5000"] }' >/etc/docker/daemon.json`);
     return server;
   }
-  return { laptop, rent, records, pebble, chat, bucket: bucket.url };
+  return { laptop, rent, records, pebble, chat, bucket: bucket.url, plainBucket: bucket.plainUrl };
 }
