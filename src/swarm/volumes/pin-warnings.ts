@@ -10,11 +10,11 @@ import {
   mountedPins,
   type PinInputs,
 } from "../manager/deciding/data/pins/excluded-data.ts";
-import { canBePinned, pinnedBy, stays, isPinTurnedOff } from "../manager/deciding/data/pins/pinned.ts";
+import { canBePinned, modelTask, pinnedBy, stays, isPinTurnedOff } from "../manager/deciding/data/pins/pinned.ts";
 import { isDesiredRunning, hasStarted } from "../manager/common/tasks.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
-import { isBindPath, storageName } from "./storage.ts";
+import { isBindPath, pinnableStorageOf, storageName } from "./storage.ts";
 import { anonymousDataWarnings, leftDataWarnings } from "./left-data.ts";
 import { KnownCopies } from "./copies.ts";
 
@@ -32,6 +32,7 @@ const withoutPin = (name: string): string =>
 
 export function lostPinWarning(before: Service, after: Service): string | undefined {
   if (!pinnedBy(before).includes("label") || stays(after) || after.unpinned || !canBePinned(after)) return undefined;
+  if (pinnableStorageOf(modelTask(after)).length === 0) return undefined;
   const name = nameOf(after);
   return `service ${name} is no longer pinned: it lost the label skein.placement.stay=true, ${withoutPin(name)}`;
 }

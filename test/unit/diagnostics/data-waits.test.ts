@@ -1,10 +1,10 @@
 /** Each wait that protects data names its remedy in `docker service ps`, `skein wait` and `skein doctor`. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { create } from "@bufbuild/protobuf";
-import { NodeSchema, type Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { clone, create } from "@bufbuild/protobuf";
+import { NodeSchema, type Service, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { MountSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { type Mount, Mount_Type, MountSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { serviceFinding } from "../../../src/diagnostics/health/service-findings.ts";
 import { serviceStates } from "../../../src/diagnostics/health/swarm-findings.ts";
 import { volumeRecordsOf } from "../../../src/diagnostics/rows/service-data.ts";
@@ -94,4 +94,18 @@ test("`skein service unpin` is not reported as the loss of a label", async (t) =
   const db = await world.deploy({ labels: STAY });
   await world.control.unpinService(db.id);
   assert.equal(lostPinWarning(db, world.control.service(db.id) as Service), undefined);
+});
+
+test("a lost label is reported only while the service mounts something to pin", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: STAY, mounts: [volume("data")] });
+  const warningWith = (mounts: Mount[]) => {
+    const after = clone(ServiceSchema, db);
+    Object.assign(after.spec?.annotations ?? {}, { labels: {} });
+    Object.assign(containerOf(after.spec?.task) ?? {}, { mounts });
+    return lostPinWarning(db, after);
+  };
+  const directory = create(MountSchema, { type: Mount_Type.BIND, source: "/srv/data", target: "/data" });
+  assert.match(warningWith([directory]) ?? "", /no longer pinned/);
+  assert.equal(warningWith([create(MountSchema, { type: Mount_Type.TMPFS, target: "/data" })]), undefined);
 });
