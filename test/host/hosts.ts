@@ -169,6 +169,8 @@ test("a 0.6 swarm with autolock is upgraded while its containers run, also from 
     "all nodes are back",
     async () => !/Unreachable|Down|Unknown/.test(await first.run("docker node ls")),
   );
+  const asBefore = JSON.stringify({ "default-runtime": "runc", "log-opts": { "max-file": "1" } });
+  await third.run(`echo '${asBefore}' >/etc/skein/skeind.json`);
   const kept = () => onAll("docker inspect -f '{{.State.Pid}}' box; cat /etc/skein/skeind.json");
   const before = await kept();
   assert.match(
@@ -189,11 +191,17 @@ test("a 0.6 swarm with autolock is upgraded while its containers run, also from 
   assert.equal(Number(backups[0]) + Number(backups[1]) + Number(backups[2]), 3, "of four");
 });
 
-test("an upgraded host rotates its new containers' logs, unless it has log settings", async () => {
-  const settings = await onAll("docker inspect -f '{{json .HostConfig.LogConfig}}' $(docker create box:1 sh)");
-  const [rotated, own] = settings.map((text) => JSON.parse(text));
+test("an upgraded host gives new containers crun and rotated logs, unless its settings say otherwise", async () => {
+  const settings = await onAll("docker inspect -f '{{json .HostConfig}}' $(docker create box:1 sh)");
+  const configs = settings.map((text) => JSON.parse(text));
+  assert.deepEqual(
+    configs.map(({ Runtime }) => Runtime),
+    ["crun", "crun", "runc"],
+  );
+  const [rotated, own, unlimited] = configs.map(({ LogConfig }) => LogConfig);
   assert.deepEqual(rotated, { Type: "json-file", Config: { "max-size": "20m", "max-file": "5" } });
   assert.deepEqual(own, { Type: "local", Config: {} });
+  assert.deepEqual(unlimited, { Type: "json-file", Config: { "max-file": "1" } });
 });
 
 test("only a named swarm is extended, here with a tarball and a sudo password", async () => {
