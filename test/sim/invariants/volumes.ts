@@ -44,7 +44,13 @@ export const slotsKeepTheirData: Invariant = (swarm, fail) => {
           !volumesOf(container).some(({ source }) => source === volume) ||
           others.some((other) => tokens.isReadBy(container, other)),
       );
-    return isAlone && !others.some((other) => areKeptApart(swarm, task, other)) ? others : [];
+    // A service whose replicas are spread has several such volumes, and the first to serve need not be the one here.
+    const isBesideReplica = swarm.view
+      .tasksOfNode(task.nodeId)
+      .some((replica) =>
+        others.some((other) => other.task.serviceId === replica.serviceId && other.slot !== replica.slot),
+      );
+    return isAlone && !isBesideReplica && !others.some((other) => areKeptApart(swarm, task, other)) ? others : [];
   };
   const tokens: Tokens = new Tokens(swarm, (container, task, service) => {
     for (const { source } of volumesOf(container)) {

@@ -218,4 +218,12 @@ export const writers: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { replicas: 2, multipleWriters: true } },
     ],
   },
+  "a service joins one of several separate replicas, although another serves first": {
+    seed: 585028734,
+    stack: {
+      a: { mount: "shared volume" },
+      b: { replicas: 2, image: "pushed by a manager", download: 12, mount: "shared volume", maxPerNode: 1 },
+    },
+    steps: [],
+  },
 };
