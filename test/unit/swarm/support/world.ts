@@ -125,7 +125,7 @@ export async function createWorld(
             create(NodeSchema, {
               id,
               spec: { annotations: { labels: options.labels ?? {} }, membership: NodeSpec_Membership.ACCEPTED },
-              status: { state: NodeStatus_State.READY, addr: "192.0.2.1" },
+              status: { state: NodeStatus_State.READY, addr: "172.31.0.1" },
               description: {
                 hostname: id,
                 platform: { os: "linux", architecture: "x86_64" },
