@@ -50,6 +50,7 @@ const packages: Record<string, Package> = {
   conntrack: { programs: ["conntrack"] },
   serf: { programs: ["serf"] },
   "openssh-server": { programs: ["sshd"], exact: true },
+  "nfs-kernel-server": { programs: ["exportfs", "rpc.mountd", "rpc.nfsd"], exact: true },
   socat: { programs: ["socat"] },
 };
 
