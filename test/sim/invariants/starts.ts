@@ -1,7 +1,7 @@
 /** A pinned task starts only on its own files, and alone. */
-import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { allOf, type Invariant, isLive, reasonOf, taskName } from "./observer.ts";
-import { joinsItsReplicas, meetsConstraints, mountSourceOf } from "./specs.ts";
+import { groupOf, joinsItsReplicas, meetsConstraints, mountSourceOf } from "./specs.ts";
 
 /** Longer than the runtime takes from the check to the start of the process. */
 const START_MS = 1_000;
@@ -9,17 +9,27 @@ const START_MS = 1_000;
 const SEARCH_MS = 25_000;
 
 const pinnedTasksAwaitTheirDisk: Invariant = (swarm, fail) => {
+  const sharesWithSlot = (task: Task, slot = 1) =>
+    swarm
+      .historyOf(task.serviceId)
+      .some(
+        (other) =>
+          other.slot === BigInt(slot) && other.nodeId === task.nodeId && mountSourceOf(other) === mountSourceOf(task),
+      );
   const find = () =>
     swarm.running.flatMap((container) => {
       const task = swarm.taskOf(container);
       const lostAt = swarm.cluster.host(container.host).machine.unmounted.get(mountSourceOf(task)) ?? Infinity;
-      // A release gives up the slot's data, also for the replicas that share it, and resets the node's record.
+      // A release gives up the slot's data, also for the replicas and services that share it, and resets the node's record.
       const isReleased = swarm.operator.history.some(
         (operation) =>
           operation.do === "release" &&
           operation.at >= lostAt - START_MS &&
-          task.serviceAnnotations?.name === `app_${operation.service}` &&
-          (task.slot === BigInt(operation.slot ?? 1) || joinsItsReplicas(task)),
+          (task.serviceAnnotations?.name === `app_${operation.service}`
+            ? task.slot === BigInt(operation.slot ?? 1) ||
+              joinsItsReplicas(task) ||
+              sharesWithSlot(task, operation.slot)
+            : groupOf(swarm, task).some(({ spec }) => spec?.annotations?.name === `app_${operation.service}`)),
       );
       if (isReleased) return [];
       const isBare = swarm.intentOf(task).definition.stay && (container.startedAt ?? 0) > lostAt + START_MS;

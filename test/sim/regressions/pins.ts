@@ -571,4 +571,13 @@ export const pins: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { mount: "image's volume" } },
     ],
   },
+  "a release lets the whole group start without its disk": {
+    seed: 481137508,
+    stack: { a: { mount: "shared volume" }, b: { mount: "shared volume" } },
+    historyLimit: 1,
+    steps: [
+      { fault: "late disk", host: "a", seconds: 45 },
+      { do: "release", service: "a", wait: 0 },
+    ],
+  },
 };
