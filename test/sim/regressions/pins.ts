@@ -527,7 +527,7 @@ export const pins: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { reserve: "cpu", port: "ingress" }, wait: 15 },
     ],
   },
-  "a successor that has failed for good does not hide where its slot last served": {
+  "a failed successor that is not restarted does not hide where its slot last served": {
     seed: 67727659,
     stack: { a: { healthCheck: true, mount: "volume", stay: false, startFirst: true, restart: "none" } },
     historyLimit: 0,

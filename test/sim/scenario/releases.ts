@@ -8,7 +8,7 @@ import { type Definition, fullName, imageName, JOB_IMAGE, type ServiceName } fro
 export class Releases {
   readonly #cluster: SimCluster;
   readonly #released = new Map<ServiceName, SimImage[]>();
-  /** What the managers had under a service's tag when it was created, if no registry told the client of another image. */
+  /** What the managers had under a service's tag when it was created, if the client's lookup in the registry failed. */
   readonly #firstImages = new Set<string>();
   #builds = 0;
 
