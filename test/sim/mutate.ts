@@ -15,6 +15,8 @@ import assert from "node:assert/strict";
 import { hash } from "node:crypto";
 import { globSync, readFileSync } from "node:fs";
 import { registerHooks } from "node:module";
+import { resolve } from "node:path";
+import { pathToFileURL } from "node:url";
 import { isDeepStrictEqual, parseArgs } from "node:util";
 import ts from "@typescript/typescript6";
 import { DEFAULT_COMPARISONS, DEFAULT_SEEDS } from "./default-seeds.ts";
@@ -135,7 +137,10 @@ Reflect.set(globalThis, "mutated", (id: string, replacement: (actual: unknown) =
 });
 registerHooks({
   load(url, context, next) {
-    const [loaded, own] = [next(url, context), chosen.filter(({ file }) => url.endsWith(`/manager/${file}`))];
+    const [loaded, own] = [
+      next(url, context),
+      chosen.filter(({ file }) => url === pathToFileURL(resolve(MANAGER, file)).href),
+    ];
     return own.length > 0 ? { ...loaded, source: instrumented(String(loaded.source), own) } : loaded;
   },
 });

@@ -19,6 +19,7 @@ const STARTED = "rollouts/started-data.ts";
 const TARGET = "rollouts/rollback-target.ts";
 const BUDGET = "slots/budget.ts";
 const RUN = "updates/update-run.ts";
+const CANNOT_BE_KEPT = "hasStoppedWorking(model, world) || !canRunAgain(model, world)";
 
 const mutation = (clause: string, file: string, from: string, to: string, seed?: number): RuleMutation => ({
   clause,
@@ -78,9 +79,9 @@ export const ruleMutations: readonly RuleMutation[] = [
   mutation("3: they do not join the batch", "service.ts", "!isWorking(slot, world)", "false", 43),
   mutation("3: their failures wait for the working slots", RUN, "this.#alreadyBroken.has(key)", "false", 43),
   mutation("3: and then count", RUN, "this.#deferred.size > 0", "false", 43),
-  mutation("4: an unreached slot keeps its version", KEPT, "hasStoppedWorking(model, world)", "true", 35),
+  mutation("4: an unreached slot keeps its version", KEPT, CANNOT_BE_KEPT, "true", 35),
   mutation("4: its restarts use no attempt", "slots/steps.ts", "!isKeptForTrial(task, world)", "true", 35),
-  mutation("4: a restart that ends early gets the spec", KEPT, "hasStoppedWorking(model, world)", "false", 47),
+  mutation("4: a restart that ends early gets the spec", KEPT, CANNOT_BE_KEPT, "!canRunAgain(model, world)", 47),
   mutation(
     "4: so does one that never runs",
     KEPT,
