@@ -1,7 +1,7 @@
 /** Runs the leader of an earlier release in the simulation. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Dispatcher } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { forwardedWrites } from "../../src/swarm/manager/membership/leadership/writes.ts";
 import type { Entry, StoreBackend } from "../../src/swarm/store/backend.ts";
 import { decodeObject, encode } from "../../src/swarm/store/objects.ts";
@@ -88,7 +88,23 @@ export async function leaderCodeOf(commit: string): Promise<typeof current> {
     return { ...follower, ...Object.fromEntries(writes.map((name) => [name, forward(name)])) };
   }
 
-  return { ...older, migrateBeforeTerm: async () => {}, createControl, ObjectStore, Dispatcher: EncodingDispatcher };
+  /** Its requests to nodes, to fetch an image and to check a task, carry a task. */
+  function startControlLoops(...given: Parameters<typeof current.startControlLoops>) {
+    const [store, cluster, clock, log, fetchImage, checkStart, ...rest] = given;
+    const encoded =
+      (request: typeof fetchImage | typeof checkStart) => (nodeId: string, task: unknown, signal: AbortSignal) =>
+        request?.(nodeId, fromBinary(TaskSchema, older.encode("task", task)), signal);
+    return older.startControlLoops(store, cluster, clock, log, encoded(fetchImage), encoded(checkStart), ...rest);
+  }
+
+  return {
+    ...older,
+    migrateBeforeTerm: async () => {},
+    startControlLoops,
+    createControl,
+    ObjectStore,
+    Dispatcher: EncodingDispatcher,
+  };
 }
 
 // Timestamps can be encoded only if the wall clock has whole milliseconds, like the real one.
