@@ -256,7 +256,7 @@ test("volumes and images are listed across nodes, and only unused ones can be re
     .getByRole("button")
     .click();
   await submit("Remove");
-  await row(/^skein\/hello\S* \w+ worker-1 unused/).waitFor();
+  await row(/^skein\/hello\S* \w+ worker-1 no container; needed to run or roll back api\W+web/).waitFor();
 });
 
 test("node labels are edited with a plan, and the join command is the CLI's", async () => {
