@@ -77,7 +77,7 @@ test("the new command refuses the project on the daemons of 0.6", async () => {
   await upgradeTo(released);
   const { code, stderr } = await project.tryDeploy("--yes");
   assert.equal(code, 1);
-  assert.match(stderr, /nothing was deployed.*upgrade Skein on manager/s);
+  assert.match(stderr, /is Skein 0\.6\.0 and does not support this command.*skein hosts upgrade/s);
   assert.equal(await tasks(), deployed);
 });
 
