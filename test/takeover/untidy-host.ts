@@ -101,7 +101,8 @@ export class UntidyHost {
   #createService(): Promise<void> {
     const name = this.#name("s");
     const options = this.#pick([
-      ["--mount", `src=${this.#pick(this.#volumes)},dst=/data/named`],
+      // All services run one program, so a second one on a volume would otherwise wait for the first.
+      ["--mount", `src=${this.#pick(this.#volumes)},dst=/data/named`, "--label", "skein.placement.writers=multiple"],
       ["--mode", "global", "--env", "A=b"],
       ["--replicas", "0"],
       ["--replicas", "2", "--container-label", "a=b"],
