@@ -93,7 +93,7 @@ test("a job that cannot open its repository gives up with the reason", { skip },
   await using _silent = silent;
   const cases = [
     ["backup", "SSL_CERT_FILE=/missing --env-add SSL_CERT_DIR=/missing", /certificate signed by unknown authority/],
-    ["restore", `RESTIC_REPOSITORY=s3:https://${GATEWAY}:9001/bucket`, /connection refused/],
+    ["restore", `RESTIC_REPOSITORY=s3:https://${GATEWAY}:9003/bucket`, /connection refused/],
     ["repository", `RESTIC_REPOSITORY=s3:https://${GATEWAY}:9002/bucket`, /TLS handshake timeout/],
   ] as const;
   for (const [job, variable] of cases) await shell(`docker service update --detach --env-add ${variable} shop_${job}`);
