@@ -79,7 +79,7 @@ for (const variant of dockerVariants.slice(0, 2)) {
 
     test("too little space", async () => {
       await sh(`mkdir ${path("small")} && mount -t tmpfs -o size=1m small ${path("small")}`);
-      await assertRefused([/^refuse .* MB are needed/m], { skeind: ["--data-root", path("small")] });
+      await assertRefused([/^refuse .* MiB are needed/m], { skeind: ["--data-root", path("small")] });
       assert.equal(await sh(`ls -A ${path("small")}`), "");
     });
 
