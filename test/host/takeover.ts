@@ -120,7 +120,8 @@ test("three managers and two workers are converted under load, and back", async 
         on(name).copy(archive, "root/");
         return on(name).run(`docker load -i ${basename(archive)}`);
       },
-      takeover: (name, verb) => on(name).run(`skein takeover ${verb}${verb === "prepare" ? "" : " --yes"}`),
+      takeover: (name, verb, flags) =>
+        on(name).run(`skein takeover ${verb} ${flags.join(" ")}${verb === "prepare" ? "" : " --yes"}`),
     },
     (step) => console.log(`${new Date().toISOString()} ${step}`),
   );

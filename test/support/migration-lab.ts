@@ -17,8 +17,8 @@ export const labSite = (lab: TestLab, isFullKernel: boolean): MigrationSite => (
     return stdout.trim();
   },
   load: (host, archive) => dockerOk(lab.host(host), ["load", "-q"], { input: archive }),
-  async takeover(host, verb) {
-    if (verb !== "prepare") return await convert(lab, host, verb);
+  async takeover(host, verb, flags) {
+    if (verb !== "prepare") return await convert(lab, host, verb, { flags });
     const { code, stderr, stdout } = await takeover(lab, host, verb);
     return assert.equal(code, 0, stdout + stderr);
   },

@@ -20,7 +20,7 @@ export interface MigrationSite {
   /** `docker load` of a file on this machine. */
   load(host: string, archive: string): Promise<unknown>;
   /** Runs `skein takeover VERB` with its confirmation. Throws if it fails. */
-  takeover(host: string, verb: "prepare" | "run" | "back"): Promise<unknown>;
+  takeover(host: string, verb: "prepare" | "run" | "back", flags: string[]): Promise<unknown>;
 }
 
 export const migrationHosts = ["manager-1", "manager-2", "manager-3", "worker-1", "worker-2"] as const;
@@ -133,7 +133,8 @@ export async function runMigration(
   };
   const takeover = (host: string, verb: "prepare" | "run" | "back") => {
     documented(`skein takeover ${verb}`);
-    return site.takeover(host, verb);
+    // The writer may run on two nodes, so the manager asks before its default pin ends.
+    return site.takeover(host, verb, verb === "back" && host === first ? ["--accept"] : []);
   };
 
   const isConverged = async () => {
