@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { startDetached } from "../../src/base/process/process.ts";
+import { startDetached, terminate } from "../../src/base/process/process.ts";
 import { bundledDir } from "../../src/base/process/programs.ts";
 import { daemonCommand, inside, respondsToPing } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
@@ -13,7 +13,7 @@ import { powerOff, powerOn } from "../support/machines.ts";
 import { ReachSite, siteNodes } from "../support/reach/site.ts";
 import { surveyReach } from "../support/reach/survey.ts";
 import { assertReachTable, reachLeaks, reachSources } from "../support/reach/table.ts";
-import { eventually } from "../support/wait.ts";
+import { eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
 
 /** Version 0.4.0. */
 const earlier = earlierDaemon("98cdb596");
@@ -25,7 +25,8 @@ before(async () => {
   site = await ReachSite.up("reachl", "10.193.2.0/24");
   for (const node of siteNodes) {
     const { host, state } = hostOf(site.lab.lab, node);
-    await killDaemon(site.lab, node);
+    // A killed daemon leaves a link that earlier versions take for Docker's data.
+    assert.ok(state.daemon && (await terminate(state.daemon, "SIGTERM", HANG_TIMEOUT_MS)));
     const command = ["env", `SKEIN_PROGRAMS=${bundledDir()}`, earlier, ...daemonCommand(host).slice(1)];
     startDetached(inside(state, [...command, "--pidfile", pidFile(node)]), host.logFile);
     await eventually("the earlier daemon responds", () => respondsToPing(host.socket));
