@@ -9,8 +9,8 @@ import { openTar } from "../../runtime/tar/read.ts";
 import type { Containers } from "../types.ts";
 
 const HEAD_BYTES = 256;
-/** A command that cannot be executed prints no more than this. */
-const MAX_LINES = 5;
+/** A command that cannot be executed prints no more characters than this. Runtimes differ in how they break them into lines. */
+const MAX_OUTPUT_LENGTH = 1_000;
 const DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const execError = /no such file|not found|exec format error|syntax error|illegal option|invalid option/i;
 
@@ -28,7 +28,7 @@ const machines = new Map([
 const compatible: Readonly<Record<string, string>> = { amd64: "386" };
 
 export const mayBeExecError = (lines: readonly string[]): boolean =>
-  lines.length <= MAX_LINES && lines.some((line) => execError.test(line));
+  lines.join("\n").length <= MAX_OUTPUT_LENGTH && lines.some((line) => execError.test(line));
 
 /** Judges a file by its first bytes. Returns "" if they show no fault. */
 export function executableFault(path: string, head: Buffer, architecture = hostPlatform().architecture): string {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { test } from "node:test";
 import { failureReason, secretTexts, UNHEALTHY } from "../../../src/engine/swarm/failure-reason.ts";
-import { entrypointFault, executableFault } from "../../../src/engine/swarm/entrypoint-fault.ts";
+import { entrypointFault, executableFault, mayBeExecError } from "../../../src/engine/swarm/entrypoint-fault.ts";
 import { encodeTarHeader } from "../../../src/runtime/tar/write.ts";
 
 const exit = { code: 137, cause: "", secrets: [] };
@@ -114,4 +114,11 @@ test("only the head of a large entrypoint is read, and its transfer is ended", a
   };
   assert.match(await entrypointFault(containers as never, "id"), /^\/start has CRLF line ends/);
   assert.ok(body.destroyed);
+});
+
+test("a runtime's error may take several lines, but a program that printed much has been executed", () => {
+  const msg = "exec container process (missing dynamic library?) `/opt/start.sh`: No such file or directory";
+  const error = { msg, level: "error", time: "2027-01-08T17:23:52.344473Z" };
+  for (const indent of [0, 2]) assert.ok(mayBeExecError(`${JSON.stringify(error, null, indent)}\n`.split("\n")));
+  assert.ok(!mayBeExecError(Array(50).fill("GET /favicon.ico: 404 not found")));
 });
