@@ -85,7 +85,7 @@ test("a log that fills the disk is named, and its remedy frees the space", async
     return Number(/^skein_disk_free_bytes\{path="[^"]+"\} (\d+)$/m.exec(stdout)?.[1]);
   };
   const script = 'yes "$(seq -s " " 1000)" | head -n 60000; exec sleep 999';
-  await create("noisy", "worker-1", "--init skein/box sh -c", script);
+  await create("noisy", "worker-1", "--init --log-driver json-file --log-opt max-file=1 skein/box sh -c", script);
   await eventually("the disk is full", async () => (await free()) < 2 ** 20);
   const [, remedy = ""] = await doctorSays(/MiB are in the log of container noisy\.1\.\w+: as root, `([^`]+)`/);
   assert.equal((await lab.in("worker-1", "sh", "-c", remedy)).code, 0);
