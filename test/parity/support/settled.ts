@@ -1,5 +1,6 @@
 /** Waits until a stack has reached the state in which its engine will leave it, whether or not that is a good one. */
 import assert from "node:assert/strict";
+import { isDeepStrictEqual } from "node:util";
 import Docker from "dockerode";
 import { z } from "zod";
 import { consistently, eventually } from "../../support/wait.ts";
@@ -46,7 +47,9 @@ async function assertIdle(swarm: ScenarioSwarm, stack: string): Promise<string[]
     const update = UpdateStatus?.State ?? "";
     const active = own.filter(({ Status }) => !ended.includes(Status.State));
     const unplaced = active.filter(({ Status }) => Status.State === "pending" && Status.Err);
-    const isStuck = update.endsWith("paused") || unplaced.some(({ DesiredState }) => DesiredState === "running");
+    // An update replaces a waiting task of an earlier spec, though Skein first fetches and checks the new one.
+    const waiting = unplaced.filter((candidate) => isDeepStrictEqual(candidate.Spec, Spec.TaskTemplate));
+    const isStuck = update.endsWith("paused") || waiting.some(({ DesiredState }) => DesiredState === "running");
     assert.ok(isStuck || !["updating", "rollback_started"].includes(update), `${Spec.Name} is ${update}`);
     assert.ok(own.length >= (Spec.Mode.Replicated?.Replicas ?? 0), `${Spec.Name} lacks tasks`);
     const desired = active.filter(({ DesiredState }) => DesiredState === "running");
