@@ -351,7 +351,7 @@ test("a drain moves a database once its port is free and its nested volume is re
     await succeeds(drain),
     /^warning: agent.worker-\d leaves volume cache behind[\s\S]+plain.1 moved to[\s\S]+is drained/,
   );
-  assert.deepEqual([await query(target, "select id from acks"), await pinnedTo("plain")], [row, ""]);
+  assert.deepEqual([await query(target, "select id from acks"), await pinnedTo("plain")], [row, target]);
   await manager("service rm plain agent");
   await manager(`node update --availability active ${source}`);
 });
