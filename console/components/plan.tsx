@@ -55,7 +55,7 @@ export function Plan({ plan }: { readonly plan: PlanView }) {
 }
 
 function whereOf({ from, to }: PlanView["steps"][number]): string {
-  if (from === "") return `on ${to}`;
+  if (from === "") return to && `on ${to}`;
   if (to === "" || to === from) return `on ${from}`;
   return `from ${from} to ${to}`;
 }

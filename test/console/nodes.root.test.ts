@@ -326,7 +326,11 @@ test("a pinned database stays down in a drain, as previewed, and Overview offers
 
 test("the preview of an activation includes the pinned task that waits for the node", async () => {
   await lab.ok("manager", "node", "update", "--availability", "drain", "manager");
-  await eventually("ledger waits", async () => /Pending/.test(await lab.ok("manager", "service", "ps", "ledger")));
+  // The successor is pending a moment before the old task stops.
+  await eventually("ledger is down, and waits", async () => {
+    const states = await lab.ok("manager", "service", "ps", "--format", "{{.CurrentState}}", "ledger");
+    return /Pending/.test(states) && !/Running/.test(states);
+  });
   await open("/nodes/manager");
   await click("Activate …");
   await page.getByRole("dialog").getByText("Planning the change").waitFor({ state: "detached" });

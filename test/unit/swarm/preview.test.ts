@@ -147,3 +147,39 @@ test("draining a node: its tasks move to where the preview says, those without a
   assert.throws(() => world.control.previewNode("n1", versionOf(now), manager), /cannot be promoted/);
   world.close();
 });
+
+test("a successor that has no node yet does not count as a task that stops", async () => {
+  const world = await withNodes(1);
+  const { id } = await world.control.createService(service(1));
+  await world.run(1000);
+  const node = world.control.node("n1");
+  assert.ok(node?.spec);
+  await world.control.updateNode("n1", versionOf(node), { ...node.spec, availability: NodeSpec_Availability.DRAIN });
+  await world.run(300);
+  const before = world.running(id);
+  assert.deepEqual(
+    world.store.view
+      .tasksOfService(id)
+      .map(({ nodeId }) => nodeId)
+      .sort(),
+    ["", "n1"],
+  );
+
+  const { spec, version } = current(world, id);
+  const down = world.control.previewService(id, version, scaled(spec, 0n), false);
+  assert.deepEqual(
+    down.steps.map(({ from, what }) => [from, what]),
+    [["n1", "stops"]],
+  );
+
+  const drained = versionOf(world.control.node("n1"));
+  const activation = world.control.previewNode("n1", drained, node.spec);
+  assert.deepEqual([activation.stay, activation.steps], [1, []]);
+  await world.control.updateNode("n1", drained, node.spec);
+  await world.run(60_000);
+  assert.deepEqual(
+    world.running(id).map((task) => task.id),
+    [before[0].id],
+  );
+  world.close();
+});

@@ -37,7 +37,7 @@ import { NodeSet } from "./scheduler/nodes.ts";
 import { keepRoomFrom, PinnedPlacer } from "./data/index.ts";
 import { schedulePass } from "./scheduler/pass.ts";
 import { book, type Placed } from "./scheduler/place.ts";
-import { isDesiredRunning, isGlobal, isJob, isOver, slotOf, stateOf } from "../common/tasks.ts";
+import { isDesiredRunning, isGlobal, isJob, isOnNode, isOver, slotOf, stateOf } from "../common/tasks.ts";
 
 /** A planned task and the task that it replaces. */
 interface PlannedTask {
@@ -238,6 +238,8 @@ function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set(
   };
 }
 
+const isServing = (task: Task): boolean => isDesiredRunning(task) && isOnNode(task);
+
 /** Simulates scheduling, in the order in which it would happen. */
 function settle(
   { wishes, gone }: Plan,
@@ -252,7 +254,10 @@ function settle(
     slot: Number(task.slot),
     ...rest,
   });
-  const steps = gone.map((task) => {
+  // Withdrawing a successor that has no node changes nothing for its slot.
+  const served = new Set(view.tasksOfService(site.service.id).filter(isServing).map(slotOf));
+  const stopping = gone.filter((task) => task.nodeId !== "" || !served.has(slotOf(task)));
+  const steps = stopping.map((task) => {
     nodes.get(task.nodeId)?.remove(task.id);
     return step(task, { from: task.nodeId, to: "", what: "stops", why: "" });
   });
