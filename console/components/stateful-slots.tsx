@@ -48,7 +48,13 @@ export function SlotTable({ slots, move }: SlotTableProps) {
 function DataNode({ node: { id, name, state } }: { readonly node: NonNullable<SlotVolumeView["node"]> }) {
   return (
     <>
-      {state === "removed" ? name : <a href={nodeAt(id)}>{name}</a>}
+      {state === "removed" ? (
+        name
+      ) : (
+        <a class="text" href={nodeAt(id)}>
+          {name}
+        </a>
+      )}
       {state !== "ready" && (
         <span class={["down", "left", "removed"].includes(state) ? "bad" : "warn"}> ({state})</span>
       )}

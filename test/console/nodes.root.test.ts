@@ -331,6 +331,9 @@ test("the preview of an activation includes the pinned task that waits for the n
     const states = await lab.ok("manager", "service", "ps", "--format", "{{.CurrentState}}", "ledger");
     return /Pending/.test(states) && !/Running/.test(states);
   });
+  await open("/volumes?q=books");
+  await row(/^ledger\.1 .*manager \(drained\)/).waitFor();
+  assert.deepEqual(await accessibilityViolations(page), []);
   await open("/nodes/manager");
   await click("Activate …");
   await page.getByRole("dialog").getByText("Planning the change").waitFor({ state: "detached" });
