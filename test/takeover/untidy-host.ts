@@ -123,6 +123,13 @@ export class UntidyHost {
     );
   }
 
+  /** It has one writer, as by default, so it gets a volume of its own and is never scaled. */
+  #createDatabase(): Promise<boolean> {
+    const name = this.#name("db");
+    const options = ["--name", name, "--restart-delay", "1s", "--mount", `src=${name},dst=/data/named`];
+    return this.#do("service", "create", ...SERVICE, ...options, BASE, "sh", "-c", IDLE);
+  }
+
   /** The image has the task's labels, and so has the container. */
   async #runCommittedTask(): Promise<void> {
     await this.#createService();
@@ -172,6 +179,7 @@ export class UntidyHost {
       return this.#add(this.#volumes, name, "volume", "create", ...options, name);
     }),
     ...Array.from({ length: 2 }, () => () => this.#createService()),
+    () => this.#createDatabase(),
     () => this.#do("service", "scale", "--detach", `${this.#pick(this.#services)}=${this.#below(3)}`),
     () => this.#do("service", "update", ...SERVICE, "--force", this.#pick(this.#services) ?? "none"),
     () => this.#do("service", "rm", this.#pick(this.#services) ?? "none"),
