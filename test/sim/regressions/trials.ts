@@ -388,4 +388,17 @@ export const trials: Record<string, Scenario> = {
       { do: "pause", host: "w1" },
     ],
   },
+  "a broken slot's failure counts when a restart updates the last working slot": {
+    seed: 923642695,
+    stack: {
+      a: { mode: "global", replicas: 1, healthCheck: true, mount: "volume", startFirst: true, delay: 3, monitor: 1 },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "cannot start" }, wait: 2 },
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "crashes later" }, wait: 30 },
+      { do: "deploy", wait: 4 },
+      { outside: "a node is sick", service: "a", host: "w1", wait: 30 },
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "server" }, wait: 0.5 },
+    ],
+  },
 };

@@ -249,8 +249,9 @@ export class UpdateRun {
   }
 
   /**
-   * The update's status at the end of a plan. It is over once every slot is replaced and has been monitored.
-   * `keepsVersion` says that this plan refills a slot with an earlier version, which `slots` does not show yet.
+   * The update's status at the end of a plan. It is over once every slot is replaced and has been monitored, and every
+   * failure has counted. `keepsVersion` says that this plan refills a slot with an earlier version, which `slots` does
+   * not show yet.
    */
   status(
     slots: readonly Slot[],
@@ -265,6 +266,7 @@ export class UpdateRun {
       keepsVersion ||
       slots.some(isPending) ||
       this.#fetching.size > 0 ||
+      this.#deferred.size > 0 ||
       this.#turns
         .entries()
         .some(([key, { state }]) => state === "monitored" || (state !== "over" && !unplaced.has(key)))
