@@ -14,7 +14,7 @@ RUN rm -rf dist \
 
 FROM ${BASE} AS demo
 RUN apt-get update \
-  && apt-get install -y --no-install-recommends busybox ca-certificates curl iproute2 nftables procps socat \
+  && apt-get install -y --no-install-recommends busybox ca-certificates curl iproute2 libatomic1 nftables procps socat \
   && rm -rf /var/lib/apt/lists/*
 COPY --from=release /release/usr/lib/skein/files /opt/skein
 COPY --from=release /release/usr/share/doc/skein /usr/share/doc/skein
