@@ -172,14 +172,14 @@ test("a successor that has no node yet does not count as a task that stops", asy
     [["n1", "stops"]],
   );
 
-  const drained = versionOf(world.control.node("n1"));
+  const drained = versionOf(world.control.node("n1") ?? assert.fail());
   const activation = world.control.previewNode("n1", drained, node.spec);
   assert.deepEqual([activation.stay, activation.steps], [1, []]);
   await world.control.updateNode("n1", drained, node.spec);
   await world.run(60_000);
   assert.deepEqual(
     world.running(id).map((task) => task.id),
-    [before[0].id],
+    before.map((task) => task.id),
   );
   world.close();
 });
