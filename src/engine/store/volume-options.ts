@@ -16,7 +16,12 @@ export function verifyOptions(volume: string, options: Readonly<Record<string, s
   }
 }
 
+/** The name becomes that of a directory. */
+const NAME_MAX = 255;
+
 export function verifyName(name: string): void {
+  if (name.length > NAME_MAX)
+    throw invalid(`a local volume's name has at most ${NAME_MAX} characters, not ${name.length}`);
   if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(name)) {
     throw invalid(
       `create ${name}: "${name}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. ` +

@@ -459,6 +459,7 @@ test("unsupported options are rejected by name", async () => {
   await refused({ host: { RestartPolicy: { Name: "sometimes" } } }, /unknown policy 'sometimes'/);
   await refused({ host: { Memory: 1024 } }, /Minimum memory limit allowed is 6MB/);
   await refused({ host: { Binds: ["a/b:/c"] } }, /invalid characters for a local volume name/);
+  await refused({ host: { Binds: [`${"a".repeat(256)}:/c`] } }, /name has at most 255 characters, not 256/);
   await refused({ host: { NetworkMode: "bridge" }, networks: { bridge: { Aliases: ["x"] } } }, /user-defined networks/);
 });
 
