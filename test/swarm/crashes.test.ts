@@ -7,6 +7,7 @@ import assert from "node:assert/strict";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
+import { inspect } from "node:util";
 import type { Cluster, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { readFileIfAny } from "../../src/base/storage/file.ts";
@@ -213,18 +214,24 @@ describe("a node survives a crash during", { concurrency: isLong || 3 }, () => {
       // On 127.0.0.1, another socket could take the port while the node is down.
       await using host = new Host(`127.0.1.${index + 1}:${await freePort()}`);
       await using manager = new Host(`127.0.2.${index + 1}:${await freePort()}`);
-      for (const losesPower of isLong ? [false, true] : [isPowerLoss]) {
-        let crashes = 0;
-        do {
-          const operation = await prepare(host, manager);
-          const step = await interrupt(host, operation, { at: isLong ? crashes : short, isPowerLoss: losesPower });
-          if (step === undefined) break;
-          console.log(`${t.name}: ${losesPower ? "power loss" : "crash"} ${++crashes}, before ${step}`);
-          await host.restart();
-          if (await operation.isUndone?.()) await operation.start();
-          await done(operation);
-        } while (isLong);
-        assert.notEqual(crashes, 0);
+      let last = "no crash";
+      try {
+        for (const losesPower of isLong ? [false, true] : [isPowerLoss]) {
+          let crashes = 0;
+          do {
+            const operation = await prepare(host, manager);
+            const step = await interrupt(host, operation, { at: isLong ? crashes : short, isPowerLoss: losesPower });
+            if (step === undefined) break;
+            last = `${losesPower ? "power loss" : "crash"} ${++crashes}, before ${step}`;
+            console.log(`${t.name}: ${last}`);
+            await host.restart();
+            if (await operation.isUndone?.()) await operation.start();
+            await done(operation);
+          } while (isLong);
+          assert.notEqual(crashes, 0);
+        }
+      } catch (error) {
+        assert.fail([`after ${last}`, inspect(error), await host.logs(), await manager.logs()].join("\n"));
       }
     });
   }

@@ -31,11 +31,15 @@ export class NodeProcess implements AsyncDisposable {
     const child = this.#child;
     const hang = Promise.withResolvers<never>();
     const cancel = systemClock.after(HANG_TIMEOUT_MS, async () => {
-      const own = (await child.ask<string[]>("log").catch(() => [])).slice(-15).join("\n");
-      const etcd = outputSince(join(this.stateDir, "etcd"), 0).slice(-3_000);
-      hang.reject(new Error(`${method} hangs on ${this.addr}\n${own}\n${etcd}`));
+      hang.reject(new Error(`${method} hangs on ${await this.logs()}`));
     });
     return await Promise.race([child.ask<T>(method, given), hang.promise]).finally(cancel);
+  }
+
+  /** The address, and the last lines of the node and its etcd. */
+  async logs(): Promise<string> {
+    const own = (await this.#child?.ask<string[]>("log").catch(() => [])) ?? [];
+    return [this.addr, ...own.slice(-30), outputSince(join(this.stateDir, "etcd"), 0).slice(-3_000)].join("\n");
   }
 
   local = () => this.ask<LocalNode>("local");
