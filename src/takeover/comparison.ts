@@ -135,7 +135,10 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
       NetworkMode: mode.replace(/^default$/, "bridge"),
       PidMode: shared(host.PidMode),
       IpcMode: shared(host.IpcMode),
-      Links: host.Links.map((link) => link.replace(/^\/|(?<=:).*\//g, "")).sort(),
+      // Docker shows no link to a container that has been removed.
+      Links: host.Links.map((link) => link.replace(/^\/|(?<=:).*\//g, ""))
+        .filter((link) => containers.some((target) => link.startsWith(`${inspectedName(target)}:`)))
+        .sort(),
       RestartPolicy: { ...host.RestartPolicy, Name: host.RestartPolicy.Name || "no" },
       // -1 and 0 both mean that there is no limit.
       PidsLimit: Math.max(0, host.PidsLimit ?? 0),

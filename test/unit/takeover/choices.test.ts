@@ -146,3 +146,13 @@ test("a container keeps its runtime; only a default that Skein lacks is replaced
   assert.equal(converted("docker-runc", "docker-runc"), "crun");
   assert.throws(() => converted("runsc", "runc"), /unknown or invalid runtime name: runsc/);
 });
+
+test("the comparison reports a lost link, unless its target has been removed", () => {
+  const snapshot = (Links: string[]) => {
+    const containers = [container({ Name: "/web", HostConfig: { Links } }), container({ Name: "/db" })];
+    return hostSnapshot({ containers, networks: [], volumes: [] }, ["/d"]);
+  };
+  assert.deepEqual(snapshotDifferences(snapshot(["/d:/web/cache", "/db:/web/sql"]), snapshot([])), [
+    'container web: HostConfig.Links[0] was "db:sql", and is unset',
+  ]);
+});
