@@ -21,6 +21,9 @@ export class UntidyHost {
   readonly #networks: string[] = [];
   readonly #volumes = ["data"];
   readonly #services: string[] = [];
+  /** Two limits of docs/reference/takeover.md: a link's target is not renamed, and nothing is written below a mount point. */
+  readonly #linked = new Set<string>();
+  readonly #mountedVolumes = new Set<string>();
   #count = 0;
 
   constructor(lab: TestLab, seed: number) {
@@ -46,6 +49,14 @@ export class UntidyHost {
   #mac = (): string => `${FIXED_MAC}${(++this.#count % 256).toString(16).padStart(2, "0")}`;
   #path = (...names: string[]): string => join(this.#lab.host("host").stateDir, ...names);
 
+  #plainVolume = (): string => this.#pick(this.#volumes.filter((name) => !this.#mountedVolumes.has(name)));
+
+  #linkTarget(): string {
+    const name = this.#container();
+    this.#linked.add(name);
+    return name;
+  }
+
   #directory(): string {
     const dir = this.#path(this.#name("bound"));
     mkdirSync(dir);
@@ -58,13 +69,13 @@ export class UntidyHost {
     () => ["-v", "/data/anonymous"],
     () => ["-v", `${this.#directory()}:/data/bound`],
     () => ["-v", `${this.#path("docker/volumes", this.#name("stray"))}:/data/stray`],
-    () => ["-v", `${this.#path("docker/volumes", this.#pick(this.#volumes), "_data")}:/data/inside`],
+    () => ["-v", `${this.#path("docker/volumes", this.#plainVolume(), "_data")}:/data/inside`],
     () => ["-v", `${this.#path("docker/volumes")}:/all:ro`],
     () => ["--volumes-from", this.#container()],
     () => ["--network", this.#network()],
     () => ["--network", this.#network(), "--network-alias", this.#name("alias")],
     () => ["--network", this.#pick(["host", "none", `container:${this.#container()}`])],
-    () => ["--link", `${this.#container()}:linked`],
+    () => ["--link", `${this.#linkTarget()}:linked`],
     () => ["--restart", this.#pick(["always", "unless-stopped", "on-failure:3"])],
     () => ["-p", this.#pick(["80", `${9000 + ++this.#count}:80`, `127.0.0.1:${9000 + ++this.#count}:53/udp`])],
     () => ["--memory", "64m", "--cpus", "0.5", "--pids-limit", "100"],
@@ -155,7 +166,8 @@ export class UntidyHost {
     () => this.#do("update", "--memory", "96m", "--memory-swap", "128m", this.#container()),
     () => {
       const name = this.#name("renamed");
-      return this.#add(this.#containers, name, "rename", this.#container(), name);
+      const old = this.#pick(this.#containers.filter((other) => !this.#linked.has(other))) ?? "none";
+      return this.#add(this.#containers, name, "rename", old, name);
     },
     ...Array.from({ length: 2 }, () => () => {
       const tag = this.#pick(["app:1", "app:2", `${this.#name("image")}:latest`]);
@@ -176,6 +188,7 @@ export class UntidyHost {
       const name = this.#name("v");
       const bind = (device: string) => ["-o", "type=none", "-o", "o=bind", "-o", `device=${device}`];
       const options = this.#pick([() => [], () => ["--label", "a=b"], () => bind(this.#directory())])();
+      if (options.includes("o=bind")) this.#mountedVolumes.add(name);
       return this.#add(this.#volumes, name, "volume", "create", ...options, name);
     }),
     ...Array.from({ length: 2 }, () => () => this.#createService()),
