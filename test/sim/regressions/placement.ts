@@ -100,4 +100,17 @@ export const placement: Record<string, Scenario> = {
       { do: "deploy" },
     ],
   },
+  "a successor reports the data of a task that first started during the update": {
+    seed: 202924669,
+    stack: {
+      b: {
+        replicas: 4,
+        image: "pushed by a manager",
+        mount: "directory of one node",
+        startFirst: true,
+        failureRatio: 0.5,
+      },
+    },
+    steps: [{ do: "edit all and deploy" }],
+  },
 };

@@ -104,7 +104,8 @@ export function becomePredecessor(tx: Transaction, before: Task, task: Task): vo
 /** A start-first successor leaves the data of the task that still serves, and not that of an earlier attempt. */
 function currentPredecessor(task: Task, view: Reader): Predecessor | undefined {
   const isServing = (other: Task) => other.slot === task.slot && isDesiredRunning(other) && hasStarted(other);
-  const serving = task.startFirst && task.predecessor && view.tasksOfService(task.serviceId).find(isServing);
+  const mayLeaveData = task.startFirst && task.slot > 0n && writtenSources(task).length > 0;
+  const serving = mayLeaveData && view.tasksOfService(task.serviceId).find(isServing);
   return serving ? asPredecessor(serving) : task.predecessor;
 }
 
