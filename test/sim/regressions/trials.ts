@@ -401,4 +401,13 @@ export const trials: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { mistyped: false, program: "server" }, wait: 0.5 },
     ],
   },
+  "no earlier version restarts on an external NFS volume that the release has used on another node": {
+    seed: 202926161,
+    stack: { b: { replicas: 4, program: "worker", healthCheck: true, mount: "external volume" } },
+    steps: [
+      { do: "deploy" },
+      { fault: "daemon restart", host: "w1", seconds: 1, wait: 4 },
+      { do: "edit and deploy", service: "b", change: {} },
+    ],
+  },
 };

@@ -42,18 +42,19 @@ export function withStarts(known: readonly WrittenData[], added: readonly Start[
 
 /**
  * Whether a later version has started on data that the task writes. An empty `nodeId` stands for any node. A local
- * volume on another node is other data, so a cluster's other members keep their version. A bind mount may be shared
- * storage, and counts on every node.
+ * volume on another node is other data, so a cluster's other members keep their version. A bind mount or an external
+ * volume with options may be shared storage, and counts on every node.
  */
 export function isOvertaken(task: Task, nodeId: string, starts: readonly Start[], service: Service): boolean {
   const key = taskVersionKey(service, task);
-  return writableStorage(task).some(({ source, isLocalVolume }) =>
-    starts.some(
+  return writableStorage(task).some(({ source, mount, isLocalVolume }) => {
+    const mayBeShared = !isLocalVolume || service.volumesWithOptions.includes(mount.source);
+    return starts.some(
       (start) =>
         start.versionKey !== key &&
         start.specVersion > (task.specVersion?.index ?? 0n) &&
         (starts.length >= MAX_STARTS ||
-          (start.source === source && (!isLocalVolume || !nodeId || !start.nodeId || nodeId === start.nodeId))),
-    ),
-  );
+          (start.source === source && (mayBeShared || !nodeId || !start.nodeId || nodeId === start.nodeId))),
+    );
+  });
 }
