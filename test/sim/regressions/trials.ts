@@ -410,4 +410,17 @@ export const trials: Record<string, Scenario> = {
       { do: "edit and deploy", service: "b", change: {} },
     ],
   },
+  "a global slot that a new constraint removes leaves the batch": {
+    seed: 202927342,
+    stack: {
+      a: { mode: "global", replicas: 1, startFirst: true, rollback: { parallelism: 1 } },
+      b: { replicas: 1, rollback: { parallelism: 1 } },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 4 },
+      { fault: "container crash", host: "a" },
+      { do: "edit and deploy", service: "a", change: { mistyped: true, constraint: "node.role==manager" }, wait: 40 },
+      { fault: "partition", host: "a", seconds: 10 },
+    ],
+  },
 };

@@ -3,7 +3,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { onTurn } from "../causes.ts";
 import { hasExited, isWanted, type Observer } from "../observer.ts";
-import { awaitsItsData } from "../specs.ts";
+import { awaitsItsData, meetsConstraints } from "../specs.ts";
 import { isCautious, isCertainlyOnTrial, rolloutBeganAt, wasCutOff, workedAt } from "../trials.ts";
 
 /** Rules 2 and 4 are in force. */
@@ -48,6 +48,10 @@ export class BatchMembers {
       // Scaling down cannot mark a successor that the history limit has deleted.
       if (before.some((task) => task.desiredState === TaskState.REMOVE && swarm.timesOf(task).givenUp > joinedAt))
         continue;
+      // A constraint removes a global service's slot, as scaling down removes another's.
+      const node = first.slot === 0n ? swarm.view.get("node", first.nodeId) : undefined;
+      const specs = node ? swarm.services.since(service.id, joinedAt) : [];
+      if (specs.some((stored) => !meetsConstraints(stored?.spec?.task, node))) continue;
       const isOutOfReach = (task: Task) =>
         task.desiredState === TaskState.REMOVE ||
         (task.nodeId !== "" && !swarm.isAvailable(task.nodeId, swarm.now - joinedAt)) ||
