@@ -1,7 +1,7 @@
 /**
  * What a client of a real application notices of a release or a failure, on a swarm of each engine concurrently.
  * Usage: `npm run bench -- applications [patroni redis web postgres] [release lost frozen upgrade] [skein docker]
- * [--rounds 3] [--jobs 2] [--logs DIR]`. `--jobs` applications run at once. `--logs` saves the logs of the client, the
+ * [--rounds 3] [--jobs 1] [--logs DIR]`. `--jobs` applications run at once. `--logs` saves the logs of the client, the
  * engines and the tasks. The results of one engine alone are only printed.
  */
 import { cpSync, mkdirSync, writeFileSync } from "node:fs";
@@ -26,7 +26,7 @@ const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: {
     rounds: { type: "string", default: "3" },
-    jobs: { type: "string", default: "2" },
+    jobs: { type: "string", default: "1" },
     logs: { type: "string" },
   },
 });
