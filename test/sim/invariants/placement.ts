@@ -90,6 +90,7 @@ export const tasksAreSpread: Invariant = (swarm, fail) => {
             id !== task.nodeId &&
             fits(swarm, task, id) &&
             !(task.preferredNodeId !== "" && missingBindSource(swarm, task, id)) &&
+            !(task.preferredNodeId === task.nodeId && wasFullAtChoice(swarm, task, id)) &&
             !mayBeAvoided(task, id) &&
             isEmptier(swarm, task, id, assigned.length === 1 && task.preferredNodeId === ""),
         );
@@ -97,6 +98,14 @@ export const tasksAreSpread: Invariant = (swarm, fail) => {
     }
   });
 };
+
+/** A preferred node is chosen when the task is created, which can be long before it is assigned. */
+function wasFullAtChoice(swarm: Observer, task: Task, nodeId: string): boolean {
+  const { created } = swarm.timesOf(task);
+  const wasThere = (other: Task) => swarm.timesOf(other).created <= created && created <= swarm.timesOf(other).ended;
+  const others = [...swarm.tasks.values()].filter((other) => other.nodeId === nodeId && wasThere(other));
+  return swarm.recentNodes(nodeId).some((node) => obstacleOn(node, task, others));
+}
 
 function isEmptier(swarm: Observer, task: Task, nodeId: string, comparesTotals: boolean): boolean {
   const atLeast = (id: string) =>

@@ -113,4 +113,16 @@ export const placement: Record<string, Scenario> = {
     },
     steps: [{ do: "edit all and deploy" }],
   },
+  "a replacement keeps its checked node although another has gained room since": {
+    seed: 237138810,
+    stack: { a: { replicas: 5, spreadOverZones: true, reserve: "cpu" } },
+    historyLimit: 0,
+    steps: [
+      { do: "drain", host: "m1" },
+      { do: "activate", host: "m1", wait: 1 },
+      { do: "rebalance" },
+      { do: "update --force", service: "a", wait: 0 },
+      { do: "scale", service: "a", replicas: 3 },
+    ],
+  },
 };
