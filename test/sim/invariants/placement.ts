@@ -14,6 +14,7 @@ import {
   isUp,
   isWanted,
   type Observer,
+  REACTION_MS,
   reasonOf,
   taskName,
 } from "./observer.ts";
@@ -99,10 +100,11 @@ export const tasksAreSpread: Invariant = (swarm, fail) => {
   });
 };
 
-/** A preferred node is chosen when the task is created, which can be long before it is assigned. */
+/** A preferred node is chosen and checked before the task is created, which can be long before it is assigned. */
 function wasFullAtChoice(swarm: Observer, task: Task, nodeId: string): boolean {
   const { created } = swarm.timesOf(task);
-  const wasThere = (other: Task) => swarm.timesOf(other).created <= created && created <= swarm.timesOf(other).ended;
+  const wasThere = (other: Task) =>
+    swarm.timesOf(other).created <= created && created - REACTION_MS <= swarm.timesOf(other).ended;
   const others = [...swarm.tasks.values()].filter((other) => other.nodeId === nodeId && wasThere(other));
   return swarm.recentNodes(nodeId).some((node) => obstacleOn(node, task, others));
 }
