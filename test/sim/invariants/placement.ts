@@ -103,9 +103,9 @@ export const tasksAreSpread: Invariant = (swarm, fail) => {
 /** A preferred node is chosen and checked before the task is created, which can be long before it is assigned. */
 function wasFullAtChoice(swarm: Observer, task: Task, nodeId: string): boolean {
   const { created } = swarm.timesOf(task);
-  const wasThere = (other: Task) =>
-    swarm.timesOf(other).created <= created && created - REACTION_MS <= swarm.timesOf(other).ended;
-  const others = [...swarm.tasks.values()].filter((other) => other.nodeId === nodeId && wasThere(other));
+  const others = recentTasksOn(swarm, nodeId, created - REACTION_MS).filter(
+    (other) => swarm.timesOf(other).created <= created,
+  );
   return swarm.recentNodes(nodeId).some((node) => obstacleOn(node, task, others));
 }
 

@@ -183,12 +183,12 @@ export function obstacleOn(
 }
 
 /** The tasks that the scheduler may have counted on a node. */
-export const recentTasksOn = (swarm: Observer, nodeId: string): Task[] =>
+export const recentTasksOn = (swarm: Observer, nodeId: string, since = swarm.decidedSince): Task[] =>
   [...swarm.tasks.values()].filter(
     (task) =>
       task.nodeId === nodeId &&
       (isPlaced(swarm.view.get("task", task.id)) ||
-        (stateOf(task) > TaskState.RUNNING && swarm.timesOf(task).ended >= swarm.decidedSince)),
+        (stateOf(task) > TaskState.RUNNING && swarm.timesOf(task).ended >= since)),
   );
 
 export const wasJustWanted = (swarm: Observer, task: Task): boolean =>
