@@ -1,5 +1,5 @@
 /** Schemas for the JSON of container, network and volume requests. Field names are Docker's. */
-import { anything, bool, dict, int, list, optional, type Decoded, str, strOrList, struct } from "../base/go-json.ts";
+import { anything, bool, type Decoded, dict, int, list, optional, str, strOrList, struct } from "../base/go-json.ts";
 
 const healthConfig = struct({
   Test: optional(list(str)),
@@ -149,6 +149,7 @@ export const hostConfig = struct({
   ShmSize: int,
   Sysctls: dict(str),
   Runtime: str,
+  Umask: optional(int),
   Isolation: str,
   Mounts: list(mountSpec),
   MaskedPaths: optional(list(str)),

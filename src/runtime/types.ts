@@ -480,6 +480,8 @@ export interface ContainerSpec extends RootfsSpec {
   readonly utsMode?: "private" | "host";
   readonly shmSize?: number;
   readonly oomScoreAdj?: number;
+  /** Of the first process and of every exec. */
+  readonly umask?: number;
   /** Adds `/.dockerenv` and `/etc/mtab`, which a build step must not leave in its layer. */
   readonly hasInitFiles?: boolean;
   readonly init?: boolean;

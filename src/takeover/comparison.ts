@@ -11,10 +11,10 @@ import {
   type InspectedContainer,
   type InspectedNetwork,
   type InspectedVolume,
+  inspectedName,
   isStandardRuntime,
   lacksIpv4,
   listImages,
-  inspectedName,
 } from "./inventory.ts";
 import { rejection } from "./swarm/findings.ts";
 
@@ -149,6 +149,7 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
       // In these fields, 0, false and an empty list differ from unset. As strings, they survive `fieldsOf`.
       MemorySwappiness: host.MemorySwappiness === -1 ? "" : host.MemorySwappiness?.toString(),
       Init: host.Init?.toString(),
+      Umask: host.Umask?.toString(8),
       MaskedPaths: host.MaskedPaths && (host.MaskedPaths.join() || "none"),
       ReadonlyPaths: host.ReadonlyPaths && (host.ReadonlyPaths.join() || "none"),
     },

@@ -3,6 +3,7 @@
  * nodes.
  */
 import { invalid } from "../../base/errors.ts";
+import { ALL_GROUPS } from "../../kernel/process/user-namespace.ts";
 import { scopeOf } from "../cgroups.ts";
 import type { ContainerSpec, ExecSpec } from "../types.ts";
 import { capabilitiesFor, kernelCapabilities } from "./capabilities.ts";
@@ -12,9 +13,8 @@ import { maskedPaths, readonlyPaths } from "./masked.ts";
 import { INIT_PATH, ociMounts, rootPropagation } from "./mounts.ts";
 import type { OciProcess, OciSpec, OciUser } from "./oci.ts";
 import { ociResources } from "./resources.ts";
-import { scopeAnnotations } from "./systemd-scope.ts";
 import { customSeccomp, defaultSeccomp } from "./seccomp.ts";
-import { ALL_GROUPS } from "../../kernel/process/user-namespace.ts";
+import { scopeAnnotations } from "./systemd-scope.ts";
 
 /** `home` is the default for HOME, which crun omits for an exec whose user has no passwd entry. */
 type Account = OciUser & { readonly home?: string };
@@ -51,7 +51,7 @@ export function ociSpec(spec: ContainerSpec, facts: RunFacts): OciSpec {
     process: {
       ...terminalOf(spec),
       args: spec.init ? [INIT_PATH, "--", ...spec.args] : spec.args,
-      ...asUser(environment(spec), facts.user),
+      ...asUser(environment(spec), facts.user, spec.umask),
       cwd: spec.cwd || "/",
       capabilities: processCapabilities(capabilities, facts.user),
       noNewPrivileges: spec.noNewPrivileges ?? false,
@@ -106,13 +106,15 @@ export function execProcess(container: OciProcess, spec: ExecSpec, user: Account
     ...asUser(
       mergeEnv([...container.env, spec.tty ? "TERM=xterm" : "TERM", ...(user.home ? ["HOME"] : [])], spec.env),
       user,
+      container.user.umask,
     ),
     cwd: spec.cwd || "/",
     capabilities,
   };
 }
 
-function asUser(env: string[], { home, ...user }: Account): Pick<OciProcess, "env" | "user"> {
+function asUser(env: string[], { home, ...ids }: Account, umask?: number): Pick<OciProcess, "env" | "user"> {
+  const user = { ...ids, ...(umask !== undefined && { umask }) };
   const isSet = home === undefined || env.some((entry) => /^HOME=./s.test(entry));
   return { user, env: isSet ? env : [...env.filter((entry) => entry !== "HOME="), `HOME=${home}`] };
 }

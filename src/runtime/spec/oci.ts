@@ -39,6 +39,7 @@ export interface OciUser {
   uid: number;
   gid: number;
   additionalGids?: number[];
+  umask?: number;
 }
 
 export interface OciMount {

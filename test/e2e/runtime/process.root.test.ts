@@ -67,6 +67,17 @@ test("the host's /dev/null stays owned by root after an exec as another user", a
   assert.equal(await host.docker("exec", "-u", "4321", "app", "sh", "-c", late), "0 character special file");
 });
 
+test("a umask applies to the first process, to execs of any user, and to health checks", async () => {
+  const Healthcheck = { Test: ["CMD-SHELL", "umask"], Interval: 1e8 };
+  const Cmd = ["sh", "-c", "umask; sleep 1000"];
+  await post("/containers/create?name=masked", { Image: "alpine", Cmd, Healthcheck, HostConfig: { Umask: 0o077 } });
+  await host.docker("start", "masked");
+  const probed = () => host.docker("inspect", "-f", "{{range .State.Health.Log}}{{.Output}}{{end}}", "masked");
+  assert.match(await eventually("a health check has run", async () => (await probed()) || false), /^0077/);
+  assert.equal(await host.docker("logs", "masked"), "0077");
+  assert.equal(await host.docker("exec", "-u", "4321", "masked", "sh", "-c", "umask"), "0077");
+});
+
 test("a VPN can create its own tun device", { skip: !existsSync("/dev/net/tun") }, async () => {
   await host.docker("run", "--rm", "alpine", "sh", "-c", "mknod /dev/tun c 10 200 && : <> /dev/tun");
 });

@@ -12,8 +12,8 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { addressUsage } from "../../../src/engine/networks/address-usage.ts";
 import type { NetworkSpec } from "../../../src/network/types.ts";
 import { ioRuleWrites } from "../../../src/runtime/io-rules.ts";
-import { fakeBuilder, fakeBuildkit, request, type TestHost, testHost } from "../engine/fakes.ts";
 import { withoutController } from "../../support/privileges.ts";
+import { fakeBuilder, fakeBuildkit, request, type TestHost, testHost } from "../engine/fakes.ts";
 
 let host: TestHost;
 let server: Server;
@@ -43,6 +43,16 @@ async function call(path: string, { body, accept = "*/*" }: { body?: object; acc
   return { status: response.statusCode, type: response.headers["content-type"], body: await text(response) };
 }
 const get = async (path: string, body?: object) => JSON.parse((await call(path, body && { body })).body);
+
+test("a umask is kept, even if it is 0, and one that is out of range is refused", async () => {
+  const create = (Umask?: number) => get("/containers/create", { Image: "alpine", HostConfig: { Umask } });
+  for (const umask of [undefined, 0, 0o077]) {
+    const { Id } = await create(umask);
+    assert.equal((await get(`/containers/${Id}/json`)).HostConfig.Umask, umask);
+    await host.engine.containers.remove(Id, { force: true, volumes: false, link: false });
+  }
+  for (const umask of [-1, 0o1000]) assert.match((await create(umask)).message, /invalid umask/);
+});
 
 test("inspect loses its deprecated fields only for clients that name 1.52 or later", async () => {
   for (const version of [...old, ...current]) {

@@ -5,11 +5,11 @@ import { parseRule } from "../../../src/runtime/spec/devices.ts";
 import { execProcess, mergeEnv, ociSpec, type RunFacts } from "../../../src/runtime/spec/generate.ts";
 import { maskedPaths } from "../../../src/runtime/spec/masked.ts";
 import { ociResources } from "../../../src/runtime/spec/resources.ts";
-import { kernelLacksX32 } from "../../../src/runtime/x32.ts";
 import { customSeccomp, defaultSeccomp } from "../../../src/runtime/spec/seccomp.ts";
 import { resolveUser } from "../../../src/runtime/spec/user.ts";
 import { processAny, readRecord, specAny } from "../../../src/runtime/tasks/encode.ts";
 import type { ContainerSpec } from "../../../src/runtime/types.ts";
+import { kernelLacksX32 } from "../../../src/runtime/x32.ts";
 
 const spec = (more: Partial<ContainerSpec> = {}): ContainerSpec => ({
   id: "c1",
@@ -35,6 +35,23 @@ const kinds = (s: ContainerSpec, over: Partial<RunFacts> = {}) =>
   ociSpec(s, { ...around, ...over }).linux.namespaces.map(({ type, path }) => (path ? `${type}=${path}` : type));
 
 describe("OCI spec", () => {
+  test("an exec of another user has the container's umask", () => {
+    const exec = {
+      execId: "e",
+      args: ["sh"],
+      env: [],
+      cwd: "",
+      user: "7",
+      tty: false,
+      stdin: false,
+      privileged: false,
+    };
+    for (const umask of [0, 0o077]) {
+      const { process } = ociSpec(spec({ umask }), around);
+      assert.deepEqual([process.user.umask, execProcess(process, exec, { uid: 7, gid: 7 }).user.umask], [umask, umask]);
+    }
+  });
+
   test("namespaces follow the modes", () => {
     assert.deepEqual(kinds(spec()), ["mount", "uts", "pid", "ipc"]);
     assert.deepEqual(kinds(spec({ netnsPath: "/n" }), { cgroup2: true }), [

@@ -6,10 +6,10 @@ import { invalid, notImplemented } from "../../../base/errors.ts";
 import { verifyLog } from "../../logs/validate.ts";
 import type { ContainerConfig, HostConfig } from "../../request-schemas.ts";
 import { parseBool } from "../../values.ts";
-import { validateLimits } from "./limits.ts";
-import { portBindings } from "../network/ports.ts";
 import { checkRestartPolicy } from "../lifecycle/restart-policy.ts";
 import { parseSignal } from "../lifecycle/signals.ts";
+import { portBindings } from "../network/ports.ts";
+import { validateLimits } from "./limits.ts";
 
 export function validateConfig(config: ContainerConfig, host: HostConfig): void {
   if (config.WorkingDir && !config.WorkingDir.startsWith("/")) {
@@ -41,6 +41,8 @@ function verifyHost(config: ContainerConfig, host: HostConfig): void {
     throw invalid("can't create 'AutoRemove' container with restart policy");
   }
   validateLimits(host);
+  if (host.Umask !== undefined && (host.Umask < 0 || host.Umask > 0o777))
+    throw invalid(`invalid umask ${host.Umask.toString(8)}: it must be between 0 and 777, in octal`);
   if (host.ShmSize < 0) throw invalid("SHM size can not be less than 0");
   for (const { Name, Hard, Soft } of host.Ulimits) {
     if (Hard !== -1 && Soft > Hard)
