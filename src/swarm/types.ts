@@ -314,6 +314,11 @@ export interface RebalancePlan {
   readonly kept: { readonly serviceId: string; readonly reason: string }[];
 }
 
+export interface SlotRef {
+  readonly serviceId: string;
+  readonly slot: bigint;
+}
+
 /** A manager's control API. Reads come from the replicated store, and followers forward writes to the leader. */
 export interface ControlApi {
   /**
@@ -379,10 +384,13 @@ export interface ControlApi {
   /** Turns a service's pin off, whatever its labels say. `ref` is a service's ID, or the name of a removed service. */
   unpinService(ref: string): Promise<void>;
   /**
-   * Releases a slot that is pinned to the node of its volumes, so that it can start on another node. Throws while a
-   * task runs with those volumes. With `hold`, the slot waits for a job to restore them.
+   * Releases slots that are pinned to the nodes of their volumes, so that they can start on other nodes. Throws while a
+   * task runs with those volumes, or if that would empty a volume that none of them mounts. With `hold`, they wait for a
+   * job to restore the volumes.
    */
-  releaseSlot(id: string, slot: bigint, hold?: boolean): Promise<void>;
+  releaseSlots(slots: readonly SlotRef[], hold?: boolean): Promise<void>;
+  /** Returns the pins that `releaseSlots` would end, or throws as it would. */
+  previewRelease(slots: readonly SlotRef[], hold?: boolean): readonly VolumePin[];
   /** Plans a move of the slot's volumes. If `targetNodeId` is empty, the checks of the target are skipped. */
   previewVolumeMove(id: string, slot: bigint, targetNodeId: string): StoredMovePlan;
   /** The data that no move takes off a node, because no pin covers it. */

@@ -24,7 +24,8 @@ export function releaseRoutes(api: SwarmApi): ApiRoute[] {
       const control = controlOf(api);
       const slot = slotParameter(request);
       const before = control.pins();
-      await control.releaseSlot(findService(control, request.params.id).id, slot, request.query.bool("hold"));
+      const serviceId = findService(control, request.params.id).id;
+      await control.releaseSlots([{ serviceId, slot }], request.query.bool("hold"));
       const kept = new Set(control.pins().map(keyOf));
       const released = before.filter((pin) => !kept.has(keyOf(pin))).map(pinView);
       return json({ released } satisfies ReleaseView);

@@ -12,6 +12,8 @@ const foundVolume = z.object({
   generation: z.number(),
   /** The volume has options or another driver, so it may be shared storage. */
   hasOptions: z.boolean().optional(),
+  /** The volume is empty, and the node has no record of files in it. */
+  neverHadFiles: z.boolean().optional(),
   /**
    * A summary of the volume's files, absent if the volume is empty or cannot be used. `isPartial` means that the node
    * ran out of time before it had examined every file.

@@ -61,6 +61,9 @@ export const featureTable = {
   "start-check": {
     help: "checks a pinned task's files before it starts, and answers the search before a first pin; as a manager, asks for both",
   },
+  "database-check": {
+    help: "reports which mounts hold a database or are local directories, and starts no second server on one",
+  },
   "volume-access": {
     help: "runs backup and restore jobs; as a manager, places them on the node that has the data",
     taskObstacle: labelObstacle("volume-access"),

@@ -11,6 +11,11 @@ export interface SlotVolumeView {
    * from `node` and waits for a restore. `displaced` means that the data is known not to be on `node`.
    */
   readonly pin: "pinned" | "pending" | "held" | "displaced" | "none";
+  /**
+   * Present if the volume holds a database that the slot writes, or wrote. It is known from the `node`'s report, from the
+   * `image`'s name until then, or from the `label` skein.placement.writers=single, which names no server.
+   */
+  readonly database?: { readonly server: string; readonly knownFrom: "node" | "image" | "label" };
   readonly dataId?: string;
   readonly generation?: number;
   /** The volumes on other nodes that have the same data ID. Old copies are listed separately. */

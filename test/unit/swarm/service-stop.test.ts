@@ -173,7 +173,7 @@ test("a task on a lost node no longer has the service's data once that is releas
     const db = await world.deploy("db", 1, container({ mounts: [...data.mounts, ...others] }), STAY);
     world.frozen.add("n1");
     await world.setNode("n1", { state: NodeStatus_State.DOWN });
-    await world.control.releaseSlot(db.id, 1n, true);
+    await world.control.releaseSlots([{ serviceId: db.id, slot: 1n }], true);
     await world.control.stopService(db.id);
     await world.run(60_000);
     assert.deepEqual(

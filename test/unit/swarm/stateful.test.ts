@@ -5,19 +5,19 @@ import { create } from "@bufbuild/protobuf";
 import { NodeSchema, type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import {
+  EngineDescriptionSchema,
   Mount_Type,
   RestartPolicy_RestartCondition,
   TaskState,
   UpdateConfig_FailureAction,
   UpdateConfigSchema,
-  EngineDescriptionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../src/engine/swarm/events.ts";
+import { stateOf } from "../../../src/swarm/manager/common/tasks.ts";
 import { pinnedResources } from "../../../src/swarm/manager/deciding/data/pins/pinned-resources.ts";
 import { MAX_LEFTOVER_PINS } from "../../../src/swarm/manager/deciding/data/pins/pins.ts";
 import { writePins } from "../../../src/swarm/manager/deciding/data/pins/records.ts";
-import { releaseSlot } from "../../../src/swarm/manager/deciding/data/pins/release.ts";
-import { stateOf } from "../../../src/swarm/manager/common/tasks.ts";
+import { releaseSlots } from "../../../src/swarm/manager/deciding/data/pins/release.ts";
 import { diskPressurePlugin, hasDiskPressure } from "../../../src/swarm/status/conditions.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
@@ -260,7 +260,7 @@ test("stay: volumes on different nodes, and constraints that exclude the node, a
   );
   for (const replicas of [0n, 1n]) await world.update(a, scale(replicas));
   assert.match(taskError(world.task(a)), /^waiting for node n1, which has volume a: .*constraints not satisfied/);
-  await world.control.releaseSlot(a.id, 1n);
+  await world.control.releaseSlots([{ serviceId: a.id, slot: 1n }]);
   await world.run(1_000);
   assert.deepEqual(world.nodesOf(a), ["n3"]);
 });
@@ -297,10 +297,13 @@ test("release: refused while the task runs; after the node's removal it moves wi
   const plain = await world.deploy({ name: "plain", labels: UNPINNED });
   const stateless = await world.deploy({ name: "web", labels: STAY, mounts: [nfs] });
   const { nodeId } = world.task(db);
-  await assert.rejects(world.control.releaseSlot(db.id, 1n), /task db\.1\.\w+ is running with volume data on n\d/);
-  await assert.rejects(world.control.releaseSlot(db.id, 2n), /has no slot 2/);
-  await assert.rejects(world.control.releaseSlot(plain.id, 1n), /service plain is not pinned/);
-  await assert.rejects(world.control.releaseSlot(stateless.id, 1n), /web\.1 is not pinned/);
+  await assert.rejects(
+    world.control.releaseSlots([{ serviceId: db.id, slot: 1n }]),
+    /task db\.1\.\w+ is running with volume data on n\d/,
+  );
+  await assert.rejects(world.control.releaseSlots([{ serviceId: db.id, slot: 2n }]), /has no slot 2/);
+  await assert.rejects(world.control.releaseSlots([{ serviceId: plain.id, slot: 1n }]), /service plain is not pinned/);
+  await assert.rejects(world.control.releaseSlots([{ serviceId: stateless.id, slot: 1n }]), /web\.1 is not pinned/);
   await world.lose(nodeId, 1_000);
   await world.control.removeNode(nodeId, true);
   await world.run(60_000);
@@ -310,7 +313,7 @@ test("release: refused while the task runs; after the node's removal it moves wi
       `^waiting for removed node ${nodeId}, which has volume data; if that node is lost, 'skein service release \\w+.1'`,
     ),
   );
-  await world.control.releaseSlot(db.id, 1n);
+  await world.control.releaseSlots([{ serviceId: db.id, slot: 1n }]);
   await world.run(1_000);
   const moved = world.running(db.id)[0]?.nodeId ?? "";
   assert.deepEqual(world.nodesOf(backup), [moved]);
@@ -330,7 +333,7 @@ test("release: accepted right after scaling to 0, before the orchestrator has re
     const scaled = structuredClone(tx.get("service", db.id) as Service);
     scale(0n)(scaled.spec as ServiceSpec);
     tx.update("service", scaled);
-    releaseSlot(tx, db.id, 1n, 0);
+    releaseSlots(tx, [{ serviceId: db.id, slot: 1n }], 0);
   });
   await world.run(1_000);
   assert.deepEqual([world.control.pins(), world.running(db.id)], [[], []]);
@@ -341,7 +344,7 @@ test("release during the failover delay: the old task does not resume when its n
   const db = await world.deploy({ labels: STAY });
   const old = world.task(db);
   await world.lose(old.nodeId, 1_000);
-  await world.control.releaseSlot(db.id, 1n);
+  await world.control.releaseSlots([{ serviceId: db.id, slot: 1n }]);
   await world.run(1_000);
   await world.regain(old.nodeId);
   assert.equal(world.running(db.id).length, 1);
@@ -508,7 +511,7 @@ test("stay: a slot that has run requires its volume until it is released, which 
   await world.update(db, scale(1n));
   assert.deepEqual(world.task(db).requiredVolumes, ["data"]);
   await world.update(db, scale(0n));
-  await world.control.releaseSlot(db.id, 1n);
+  await world.control.releaseSlots([{ serviceId: db.id, slot: 1n }]);
   await world.update(db, scale(1n));
   assert.deepEqual(world.task(db).requiredVolumes, []);
 });
@@ -577,7 +580,7 @@ test("an update that has waited for a release monitors the new task", async (t) 
   const db = await world.deploy({ labels: STAY });
   const message = () => world.control.service(db.id)?.updateStatus?.message ?? "";
   await world.update(db, constrain("node.id==n2"));
-  await world.control.releaseSlot(db.id, 1n);
+  await world.control.releaseSlots([{ serviceId: db.id, slot: 1n }]);
   await world.run(1_000);
   assert.equal(message(), "update in progress");
   world.exit(world.task(db).id, 1);

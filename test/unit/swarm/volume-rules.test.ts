@@ -1,9 +1,9 @@
 /** The rules of `docs/internals/slot-data.md`, for services without any label. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { create } from "@bufbuild/protobuf";
-import { type Service, ServiceSchema, VolumePinSchema, VolumeCopySchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import { type Service, ServiceSchema, VolumeCopySchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { MountSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { volumePerSlot } from "../../../src/cli/deploy/translate/replica-volumes.ts";
@@ -119,7 +119,7 @@ for (const order of ["012", "021", "102", "120", "201", "210"]) {
     assert.deepEqual([nodes.length, new Set(nodes).size], [5, 1]);
     await world.lose(nodes[0] as string, 60_000);
     assert.deepEqual(runningOn(world, ...services), []);
-    await world.control.releaseSlot((services[0] as Service).id, 1n);
+    await world.control.releaseSlots([{ serviceId: (services[0] as Service).id, slot: 1n }]);
     await world.run(5_000);
     const moved = runningOn(world, ...services);
     assert.deepEqual([moved.length, new Set(moved).size], [5, 1]);
@@ -136,7 +136,7 @@ test("members of a cluster get their own volumes, and none joins another's after
   assert.match(errors(world, third), /its constraints exclude volume data of etcd1 on n1/);
   await remove(world, third);
   await world.update(second, constrain("node.id==n1"));
-  await world.control.releaseSlot(second.id, 1n);
+  await world.control.releaseSlots([{ serviceId: second.id, slot: 1n }]);
   await world.run(5_000);
   assert.match(errors(world, second), /^waiting for service etcd1/);
 });

@@ -10,7 +10,7 @@ import { beginReinstate } from "./moves/reinstate.ts";
 import { beginMove, cancelVolumeMove } from "./moves/transitions.ts";
 import { pinService, unpinService } from "./pins/commands.ts";
 import { allPins } from "./pins/records.ts";
-import { releaseSlot } from "./pins/release.ts";
+import { planRelease, releaseSlots } from "./pins/release.ts";
 import { inheritedCommands } from "./pins/remembered.ts";
 import { scalingWait, writerWarnings } from "./writers/warnings.ts";
 
@@ -21,7 +21,8 @@ type DataApi = Pick<
   | "scalingWait"
   | "pinService"
   | "unpinService"
-  | "releaseSlot"
+  | "releaseSlots"
+  | "previewRelease"
   | "previewVolumeMove"
   | "unpinnedData"
   | "createVolumeMove"
@@ -44,7 +45,8 @@ export const dataApi = (store: ObjectStore, clock: Clock): DataApi => ({
     return service;
   },
   unpinService: (ref) => store.update((tx) => unpinService(tx, ref, clock.now())),
-  releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, clock.now(), hold)),
+  releaseSlots: (slots, hold) => store.update((tx) => releaseSlots(tx, slots, clock.now(), hold)),
+  previewRelease: (slots, hold) => planRelease(slots, store.view, hold).ended,
   previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
   unpinnedData: (node) => unpinnedData(node, store.view),
   createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, clock.now())),

@@ -5,6 +5,7 @@
 import { create } from "@bufbuild/protobuf";
 import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import {
+  ServiceSlotSchema,
   type WriteRequest,
   WriteRequestSchema,
   type WriteResponse,
@@ -32,7 +33,7 @@ type Writes = Pick<
   | "stopJob"
   | "pinService"
   | "unpinService"
-  | "releaseSlot"
+  | "releaseSlots"
   | "createVolumeMove"
   | "cancelVolumeMove"
   | "repinSlot"
@@ -49,7 +50,7 @@ type Writes = Pick<
   | "updateConfig"
   | "removeConfig"
 >;
-type WriteMethod = keyof Writes | "holdSlot";
+type WriteMethod = keyof Writes | "releaseSlot" | "holdSlot";
 
 type SpecCase = Exclude<WriteRequest["spec"]["case"], undefined>;
 type SpecOf<C extends SpecCase> = Extract<WriteRequest["spec"], { case: C }>["value"];
@@ -82,9 +83,10 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
   stopJob: (control, { id }) => control.stopJob(id),
   pinService: (control, { id, flags }) => control.pinService(id, flags[0]),
   unpinService: (control, { id }) => control.unpinService(id),
-  releaseSlot: (control, { id, slot }) => control.releaseSlot(id, slot),
-  // `--hold` is a separate method, because an older leader would ignore a flag and start the slot without its data.
-  holdSlot: (control, { id, slot }) => control.releaseSlot(id, slot, true),
+  releaseSlots: (control, { slots, flags }) => control.releaseSlots(slots, flags[0]),
+  // These two are for one slot. A leader of 0.7 knows only them.
+  releaseSlot: (control, { id, slot }) => control.releaseSlots([{ serviceId: id, slot }]),
+  holdSlot: (control, { id, slot }) => control.releaseSlots([{ serviceId: id, slot }], true),
   createVolumeMove: (control, request) => control.createVolumeMove(specOf(request, "volumeMove")),
   cancelVolumeMove: (control, { id }) => control.cancelVolumeMove(id),
   repinSlot: (control, { id, slot, nodeId, flags }) =>
@@ -185,8 +187,11 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
     pinService: (id, multipleWriters = false) =>
       object("service", request("pinService", { id, flags: [multipleWriters] }), read.service),
     unpinService: (ref) => remove("unpinService", ref),
-    releaseSlot: async (id, slot, hold) => {
-      await request(hold ? "holdSlot" : "releaseSlot", { id, slot });
+    releaseSlots: async (refs, hold = false) => {
+      const slots = refs.map((ref) => create(ServiceSlotSchema, ref));
+      const [only] = slots.length === 1 ? slots : [];
+      if (only) await request(hold ? "holdSlot" : "releaseSlot", { id: only.serviceId, slot: only.slot });
+      else await request("releaseSlots", { slots, flags: [hold] });
     },
     createVolumeMove: async (value) => {
       await request("createVolumeMove", { spec: { case: "volumeMove", value } });

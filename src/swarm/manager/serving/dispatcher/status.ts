@@ -17,8 +17,8 @@ import type { Logger } from "../../../../base/log.ts";
 import { type Clock, sleep } from "../../../../base/time/clock.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
-import { recordTaskStatus } from "../../deciding/data/index.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
+import { recordTaskStatus } from "../../deciding/data/index.ts";
 import { withWireguardTimes } from "../../deciding/overlay/wireguard.ts";
 
 /** Reports are debounced for this long, so that many share a commit. */
@@ -111,12 +111,12 @@ export class StatusWriter {
       store.batch(reports, (tx, [id, report]) => {
         const task = tx.get("task", id);
         if (!task || report.state < (task.status?.state ?? TaskState.NEW) || isKnown(task, report)) return;
-        // The age of a running task counts from `appliedAt`, which a report of its ports must not reset.
-        if (task.status && isKnown(task, { ...report, closedPorts: task.status.closedPorts })) {
-          tx.update("task", { ...task, status: { ...task.status, closedPorts: report.closedPorts } });
-          return;
-        }
-        const status = { ...report, appliedBy: managerId, appliedAt: timestampFromMs(clock.now()) };
+        // The age of a running task counts from `appliedAt`, which a report of its ports or mounts must not reset.
+        const { closedPorts, mounts } = report;
+        const status =
+          task.status && isKnown(task, { ...report, closedPorts: task.status.closedPorts, mounts: task.status.mounts })
+            ? { ...task.status, closedPorts, mounts }
+            : { ...report, appliedBy: managerId, appliedAt: timestampFromMs(clock.now()) };
         tx.update("task", { ...task, status });
         recordTaskStatus(tx, task, { ...task, status }, clock.now());
       }),

@@ -5,69 +5,84 @@ import { taskContainerName } from "../../../../specs/templates.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
+import type { SlotRef } from "../../../../types.ts";
 import { isBindPath, storageName } from "../../../../volumes/storage.ts";
 import { rpcError } from "../../../common/errors.ts";
+import { isDesiredRunning, isInvalid, isLost, isOnNode, isScaledToZero, stateOf } from "../../../common/tasks.ts";
 import { evict } from "../../orchestrator/evict.ts";
 import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
 import { awaitsPrerequisites } from "../../orchestrator/updates/prerequisites.ts";
 import { isUpdatePaused } from "../../orchestrator/updates/update-status.ts";
-import { isDesiredRunning, isInvalid, isLost, isOnNode, isScaledToZero, stateOf } from "../../../common/tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { initialHeldPins } from "../moves/first-restore.ts";
 import { allMoves, isMove, isUnderWay } from "../moves/record.ts";
 import { requirePinRecords } from "./before-migration.ts";
-import { dataWait, pinInputs, tasksKeptWithData, mountedPins } from "./excluded-data.ts";
+import { dataWait, mountedPins, pinInputs, tasksKeptWithData } from "./excluded-data.ts";
 import { stays, staysByDefault } from "./pinned.ts";
-import { boundBy, pinnedSources, storedPins, placeOfPin } from "./pins.ts";
+import { boundBy, pinnedSources, placeOfPin, storedPins } from "./pins.ts";
 import { allPins, writePins } from "./records.ts";
 
 /** Limits the released volumes that the cluster object remembers. Only an operator's commands add to them. */
 const MAX_RELEASED = 500;
 
-/**
- * Unpins a slot's volumes, including for the slots that share them. Tasks that still count as using them are replaced.
- * With `hold`, the slots start nowhere until a job has restored the volumes.
- */
-export function releaseSlot(tx: Transaction, id: string, slot: bigint, wall: number, hold = false): void {
-  const service = tx.get("service", id);
-  if (!service) throw rpcError("NotFound", `service ${id} not found`);
+/** The pins that a release of the slot starts from, or else those that make it wait for its first restore. */
+function pinsToRelease({ serviceId, slot }: SlotRef, pins: readonly VolumePin[], view: Reader, hold: boolean) {
+  const service = view.get("service", serviceId);
+  if (!service) throw rpcError("NotFound", `service ${serviceId} not found`);
   const name = nameOf(service);
   if (!stays(service)) throw rpcError("FailedPrecondition", `service ${name} is not pinned`);
-  if (staysByDefault(service)) requirePinRecords(tx);
-  const pins = storedPins(tx);
+  if (staysByDefault(service)) requirePinRecords(view);
   const hasSlot =
     (hold && slot > 0n && isScaledToZero(service)) ||
     pins.some((pin) => pin.serviceName === name && pin.slot === slot) ||
-    tx.tasksOfService(id).some((task) => task.slot === slot && task.desiredState < TaskState.REMOVE);
+    view.tasksOfService(serviceId).some((task) => task.slot === slot && task.desiredState < TaskState.REMOVE);
   if (!hasSlot) throw rpcError("NotFound", `service ${name} has no slot ${slot}`);
-  const next = nextTaskOf(service, slot);
-  const bound = boundBy(pins, name, next).flat();
-  if (bound.length === 0 && hold) {
-    holdBeforeFirstStart(tx, service, slot);
-    return;
-  }
+  const bound = boundBy(pins, name, nextTaskOf(service, slot)).flat();
+  if (bound.length === 0 && hold) return { bound, named: [], held: heldBeforeFirstStart(service, slot, view) };
   if (bound.length === 0) throw rpcError("FailedPrecondition", `${name}.${slot} is not pinned to a node`);
-  const move = allMoves(tx).find((record) => isMove(record) && isUnderWay(record));
+  const move = allMoves(view).find((record) => isMove(record) && isUnderWay(record));
   if (move && bound.some((pin) => pin.nodeId === move.sourceNodeId && move.volumes.includes(pin.source))) {
     const cancel = `skein service move --cancel ${move.serviceName}.${move.slot}`;
     throw rpcError("FailedPrecondition", `the volumes of ${name}.${slot} are being moved: run '${cancel}' first`);
   }
   // If only some volumes are unavailable, release only those.
-  const unavailable = bound.filter(({ nodeId }) => isInvalid(tx.get("node", nodeId)));
-  const released = withGroup(unavailable.length > 0 ? unavailable : bound, pins, tx);
-  const replaced = new Set(pendingWith(released, tx));
+  const unavailable = bound.filter(({ nodeId }) => isInvalid(view.get("node", nodeId)));
+  return { bound, named: unavailable.length > 0 ? unavailable : bound, held: [] };
+}
+
+/** Says what a release changes, or throws why it is refused. */
+export function planRelease(slots: readonly SlotRef[], view: Reader, hold = false) {
+  const pins = storedPins(view);
+  const own = slots.map((slot) => pinsToRelease(slot, pins, view, hold));
+  const released = withGroup(
+    own.flatMap(({ named }) => named),
+    pins,
+    view,
+  );
+  const replaced = new Set(pendingWith(released, view));
   for (const pin of released) {
-    for (const task of usersOf(pin, tx)) {
-      checkNotRunning(task, pin, tx);
+    for (const task of usersOf(pin, view)) {
+      checkNotRunning(task, pin, view);
       replaced.add(task);
     }
   }
-  if (hold) checkHold(released, tx);
+  const held = own.flatMap((slot) => slot.held);
+  if (hold && released.length > 0) checkHold(released, view);
+  const ended = allPins(view).filter((pin) => released.some((other) => isSameData(other, pin)));
+  return { released, ended, held, replaced };
+}
+
+/**
+ * Unpins the slots' volumes, including for the slots that share them. Tasks that still count as using them are replaced.
+ * With `hold`, the slots start nowhere until a job has restored the volumes.
+ */
+export function releaseSlots(tx: Transaction, slots: readonly SlotRef[], wall: number, hold = false): void {
+  const { released, ended, held, replaced } = planRelease(slots, tx, hold);
   const after = (pin: VolumePin) => {
-    if (!released.some((releasedPin) => isSameData(releasedPin, pin))) return pin;
+    if (!ended.includes(pin)) return pin;
     return hold && !isBindPath(pin.source) ? { ...pin, nodeId: "", releasedFrom: pin.releasedFrom || pin.nodeId } : [];
   };
-  writePins(tx, allPins(tx).flatMap(after));
+  writePins(tx, [...(held.length > 0 ? storedPins(tx) : allPins(tx)).flatMap(after), ...held]);
   rememberReleased(tx, released);
   // Evict after the pins are gone, so that the replacements get the spec that was waiting for the release.
   for (const task of replaced) evict(tx, task, "eviction", wall);
@@ -90,14 +105,14 @@ function withGroup(own: readonly VolumePin[], pins: readonly VolumePin[], view: 
   return released;
 }
 
-/** Makes a slot that has never had its volumes wait for a restore. */
-function holdBeforeFirstStart(tx: Transaction, service: Service, slot: bigint): void {
+/** The pins that make a slot that has never had its volumes wait for a restore. */
+function heldBeforeFirstStart(service: Service, slot: bigint, view: Reader): VolumePin[] {
   const held = initialHeldPins(service, slot);
   if (held.length === 0) {
     throw rpcError("FailedPrecondition", `${nameOf(service)}.${slot} has no named local volume to restore`);
   }
-  refuseSecondHold(held, tx);
-  writePins(tx, [...storedPins(tx), ...held]);
+  refuseSecondHold(held, view);
+  return held;
 }
 
 /**
@@ -132,6 +147,9 @@ function checkHold(released: readonly VolumePin[], view: Reader): void {
   }
   const newlyHeld = released.filter((pin) => !isHeldPin(pin));
   refuseSecondHold(newlyHeld, view);
+  const twice = newlyHeld.find((pin) => newlyHeld.some((it) => it.source === pin.source && it.nodeId !== pin.nodeId));
+  if (twice && !isBindPath(twice.source))
+    throw rpcError("FailedPrecondition", `only one slot at a time can wait for a restore of volume ${twice.source}`);
 }
 
 /** Only one slot may wait for a volume of a given name, because a restore finds its slot by that name. */
