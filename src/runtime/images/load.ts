@@ -5,22 +5,22 @@
  */
 import type { Readable } from "node:stream";
 import * as z from "zod";
+import { InputBudget, parseLimitedJson } from "../../base/budget.ts";
 import { invalid, notFound } from "../../base/errors.ts";
+import { normalise, parseReference } from "../../base/image-reference.ts";
 import { bestFor, formatPlatform, hostPlatform, normalPlatform, type Platform, runsOn } from "../../base/platform.ts";
 import { type Containerd, type Lease, withLease } from "../containerd/client.ts";
 import type { Progress } from "../types.ts";
 import { type ArchiveEntry, openArchive } from "./archive.ts";
-import { storeImage, type OriginalManifest } from "./assemble.ts";
+import { type OriginalManifest, storeImage } from "./assemble.ts";
 import { type Descriptor, gcLabels, sha256 } from "./content.ts";
 import { indexFor } from "./index-subset.ts";
 import { type Manifest, mediaTypes, parseConfig, parseIncomingIndex, parseManifest } from "./manifest.ts";
-import type { Records } from "./records.ts";
-import { normalise, parseReference } from "../../base/image-reference.ts";
 import { storeIndex } from "./multi-platform.ts";
+import type { Records } from "./records.ts";
 import type { Compression } from "./sniff.ts";
 import { compressionIn, unpack } from "./unpack.ts";
 import { writeBlob, writeBytes } from "./write.ts";
-import { InputBudget, parseLimitedJson } from "../../base/budget.ts";
 
 interface Blob {
   readonly digest: string;
@@ -229,7 +229,7 @@ class Importer {
     return loaded;
   }
 
-  /** Resolves a digest to a manifest. For an index, selects the requested platform or this host's. */
+  /** Resolves a digest to a manifest. For an index, selects the requested platform, else this host's, else the first. */
   #manifestFor(digest: string): { bytes: Buffer; manifest: Manifest } {
     const bytes = this.#document(blobPath(digest));
     if (sha256(bytes) !== digest) throw invalid(`invalid archive: manifest ${digest} has another digest`);
@@ -239,7 +239,8 @@ class Importer {
     const here = parseIncomingIndex(bytes).manifests.filter((descriptor) =>
       this.#contents.documents.has(blobPath(descriptor.digest)),
     );
-    const [chosen] = wanted.flatMap(
+    const fallback = this.#platforms.length > 0 ? undefined : here.find(({ platform }) => platform?.os !== "unknown");
+    const [chosen = fallback] = wanted.flatMap(
       (wantedPlatform) =>
         bestFor(wantedPlatform, here, ({ platform }) => (platform ? normalPlatform(platform) : wantedPlatform)) ?? [],
     );

@@ -4,7 +4,7 @@ import type { Readable } from "node:stream";
 import { after, before, test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { pack } from "tar-stream";
-import { hostPlatform } from "../../../src/base/platform.ts";
+import { hostPlatform, type Platform } from "../../../src/base/platform.ts";
 import { type Bench, bench, busyboxTar } from "../../unit/runtime/support.ts";
 
 let b: Bench;
@@ -82,4 +82,23 @@ test("a two-platform image reports both platforms and their attestations", async
   assert.deepEqual((await members())[0]?.used, { id: other.config.descriptor.digest, size: used.size });
   const single = await images.find("box");
   assert.deepEqual(single && (await images.members()(single)), []);
+});
+
+test("an index that lacks this host's platform is loaded as its first image", async () => {
+  const document = (type: string, value: object) =>
+    blobOf(`${oci}.${type}.v1+json`, Buffer.from(JSON.stringify(value)));
+  const platform = { os: "linux", architecture: "s390x" };
+  const config = document("config", { ...platform, rootfs: { type: "layers", diff_ids: [] } });
+  const manifest = document("manifest", { schemaVersion: 2, config: config.descriptor, layers: [] });
+  const index = document("index", { schemaVersion: 2, manifests: [{ ...manifest.descriptor, platform }] });
+  const load = (platforms: Platform[]) => {
+    const archive = pack();
+    for (const { bytes, descriptor } of [config, manifest, index])
+      archive.entry({ name: `blobs/sha256/${descriptor.digest.slice(7)}` }, bytes);
+    archive.entry({ name: "index.json" }, JSON.stringify({ schemaVersion: 2, manifests: [index.descriptor] }));
+    archive.finalize();
+    return b.runtime.images.load(archive as unknown as Readable, undefined, platforms);
+  };
+  await assert.rejects(load([hostPlatform()]), /no image for/);
+  assert.deepEqual(await load([]), [config.descriptor.digest]);
 });
