@@ -26,17 +26,21 @@ import type { InspectedNetwork } from "./inventory.ts";
 import { confirm } from "./swarm/findings.ts";
 import type { TakeoverFinding } from "./swarm/types.ts";
 
-/** What netfilter-persistent and iptables-services load at boot. */
+/** What netfilter-persistent, iptables-services and nftables load at boot. */
 const bootFiles = [
   "/etc/iptables/rules.v4",
   "/etc/iptables/rules.v6",
   "/etc/sysconfig/iptables",
   "/etc/sysconfig/ip6tables",
+  "/etc/nftables.conf",
+  "/etc/sysconfig/nftables.conf",
 ];
 
 export interface FirewallFacts {
   /** The output of `iptables-save` and `ip6tables-save`. */
   readonly saved: Readonly<Record<PolicyFamily, string>>;
+  /** The listing of the tables in which Docker's nftables backend publishes ports. */
+  readonly nftables?: string;
   /** The rules that are loaded at boot, by file. */
   readonly atBoot: Readonly<Record<string, string>>;
   readonly input: readonly InputTable[];
@@ -48,6 +52,7 @@ export interface FirewallFacts {
 export async function readFirewallFacts(networks: readonly InspectedNetwork[]): Promise<FirewallFacts> {
   using nft = openNft();
   const { input = [] } = await new HostRulesReader(nft, systemClock).read();
+  const tables = await Promise.all(policyFamilies.map((family) => nft.textAsync(`table ${family} docker-bridges`)));
   using rtnl = openRtnl();
   const bridges = networks
     .filter(({ Driver }) => Driver === "bridge")
@@ -56,6 +61,7 @@ export async function readFirewallFacts(networks: readonly InspectedNetwork[]): 
     );
   return {
     saved: { ip: savedRules("iptables"), ip6: savedRules("ip6tables") },
+    nftables: tables.join("\n"),
     atBoot: Object.fromEntries(bootFiles.map((path) => [path, readFileIfAny(path) ?? ""])),
     input,
     bridges,
@@ -79,10 +85,18 @@ const portsOf = ({ saved, bridges, uplinks }: FirewallFacts): ForwardedPort[] =>
     },
   );
 
+const nftDnatRule = /(?:ip6? daddr (\S+) )?(\w+) dport (\d+) .*\bdnat to \[?(\S+?)\]?:\d+ comment "DNAT"/g;
+
+/** With this backend, the host's forward rules already apply as they will under Skein. Only its input rules do not. */
+const nftPortsOf = ({ nftables = "" }: FirewallFacts) =>
+  [...nftables.matchAll(nftDnatRule)].flatMap(([, at = "", protocol = "", published, address = ""]) =>
+    isLoopback(at) ? [] : { protocol, publishedPort: Number(published), address },
+  );
+
 /** Lists every port that the host's input rules will restrict. They do not apply to published ports under Docker. */
 function restrictedPorts(facts: FirewallFacts): TakeoverFinding[] {
   const judge = portJudge(facts.input);
-  const restricted = portsOf(facts).flatMap(({ protocol, publishedPort: port, address }) =>
+  const restricted = [...portsOf(facts), ...nftPortsOf(facts)].flatMap(({ protocol, publishedPort: port, address }) =>
     judge({ family: familyOf(address), protocol, port })
       .chains.slice(0, 1)
       .map(({ table, denial }) => ({
@@ -119,7 +133,7 @@ export function firewallFindings(facts: FirewallFacts): TakeoverFinding[] {
     findings.push(confirm(USER_CHAIN, problem, "remove the rules that should not apply"));
   }
   for (const [path, text] of Object.entries(facts.atBoot)) {
-    const rule = text.match(dnatRule)?.[0] ?? /^-A DOCKER .*-j DROP$/m.exec(text)?.[0];
+    const rule = text.match(dnatRule)?.[0] ?? text.match(nftDnatRule)?.[0] ?? /^-A DOCKER .*-j DROP$/m.exec(text)?.[0];
     if (!rule) continue;
     const problem = `it loads Docker's own rules at boot, such as \`${rule}\`; Docker replaces them when it starts, but Skein does not`;
     findings.push(confirm(path, problem, "save the rules again after the takeover"));

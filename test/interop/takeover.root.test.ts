@@ -74,7 +74,17 @@ test("Docker's first scaling after the return replaces no task", async () => {
 
 test("a worker keeps its identity, and gets its task again with the secret", async () => {
   const id = await worker.docker("info -f {{.Swarm.NodeID}}");
+  // Docker 29.10 leaves such a namespace if it is killed.
+  const overlays = `${lab.host("w").runDir}/docker/netns/overlay`;
+  const left = await lab.in(
+    "w",
+    "sh",
+    "-ec",
+    `mkdir -p ${overlays}; cd ${overlays}; touch 0-a; unshare --net=0-a true`,
+  );
+  assert.equal(left.code, 0, left.stderr);
   await convert(lab, "w", "run");
+  assert.equal((await lab.in("w", "ls", overlays)).stdout, "");
   assert.equal(await worker.docker("info -f {{.Swarm.NodeID}}"), id);
   const task = await eventually("a task runs", async () => (await worker.docker("ps -q --filter name=app.1")) || false);
   assert.match(await worker.docker(`exec ${task}`, "cat /run/secrets/password"), /^root:/);

@@ -1,12 +1,12 @@
 /** Removes what a stopped dockerd leaves in the kernel. Docker creates all of it again when it starts. */
 import { join } from "node:path";
+import { findProgram } from "../../base/process/programs.ts";
 import { openXfrm } from "../../kernel/encryption/xfrm.ts";
 import { KernelError } from "../../kernel/error.ts";
 import { openNft } from "../../kernel/netfilter/nft.ts";
 import { openRtnl } from "../../kernel/rtnl.ts";
 import type { Nft } from "../../kernel/types.ts";
 import { destroyNamespaces } from "../../network/controller.ts";
-import { findProgram } from "../../base/process/programs.ts";
 import { executeProgram } from "../engines/processes.ts";
 import type { InspectedNetwork } from "../inventory.ts";
 
@@ -18,7 +18,8 @@ export const bridgeOf = ({ Id, Options }: InspectedNetwork): string =>
 
 export async function removeDockerRemains(runDir: string, networks: readonly InspectedNetwork[]): Promise<void> {
   // The VXLAN devices in Docker's namespaces occupy the VNIs that Skein needs for the same overlay networks.
-  await destroyNamespaces(join(runDir, "netns"));
+  // Docker 29.10 pins them in a subdirectory.
+  for (const dir of ["netns", "netns/overlay"]) await destroyNamespaces(join(runDir, dir));
   const bridges = networks.filter(({ Driver }) => Driver === "bridge").map(bridgeOf);
   using rtnl = openRtnl();
   const links = rtnl.links();
@@ -74,6 +75,7 @@ const dockersRules = [
   /^PREROUTING -d \S+ ! -i BRIDGE .*-j DROP$/,
   /^INPUT -p udp .*--dport \d+ .*-m (u32 --u32 "0x0>>0x16&0x3c@0xc&0xffffff00=|bpf --bytecode ).* -j (ACCEPT|DROP)$/,
   /^OUTPUT -p udp .* -j MARK --set-xmark 0xd0c4e3\//,
+  /^OUTPUT -p udp .* -m mark --mark 0xd0c4e3 -j MARK --set-xmark 0x0\//,
 ];
 
 export function isDockersRule(rule: string, bridges: readonly string[]): boolean {

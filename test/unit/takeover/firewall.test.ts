@@ -62,3 +62,18 @@ test("the ports that the input rules will restrict need consent", () => {
     /^confirm firewall: .* port 9000\/tcp, .* INPUT has the policy drop\nconfirm firewall: .* port 53\/udp, .*--dport 53 -j DROP`$/,
   );
 });
+
+test("the ports of Docker's nftables backend are judged too", () => {
+  const nftables = `table ip docker-bridges {
+	chain nat-prerouting-and-output {
+		iifname != "docker0" tcp dport 9000 counter dnat to 172.17.0.2:80 comment "DNAT"
+		iifname != "docker0" ip daddr 127.0.0.1 tcp dport 9001 counter dnat to 172.17.0.2:80 comment "DNAT"
+		ip daddr 192.0.2.7 udp dport 53 counter packets 0 bytes 0 dnat to 172.18.0.2:53 comment "DNAT"
+	}
+}`;
+  const rules = ["tcp -m tcp --dport 9000:9001", "udp -m udp --dport 53"].map((to) => `-A INPUT -p ${to} -j DROP\n`);
+  const input = [inputOfIptables("ip filter", 4, parseFilter(`*filter\n:INPUT ACCEPT\n${rules.join("")}COMMIT\n`))];
+  assert.equal(found("", { nftables }), "");
+  assert.match(found("", { nftables, input }), /^confirm firewall: .* port 9000\/tcp, which.*\n.* port 53\/udp, .*$/);
+  assert.match(found("", { atBoot: { "nftables.conf": nftables } }), /^confirm nftables.conf: .*dport 9000/);
+});

@@ -9,7 +9,7 @@ import { undoRules } from "../../../src/takeover/host/docker-remains.ts";
 import { copyTree, finishCopy } from "../../../src/takeover/host/files.ts";
 import { outdatedIn, straysOf, VolumeMove } from "../../../src/takeover/host/volumes.ts";
 import { inStartOrder } from "../../../src/takeover/host/workloads.ts";
-import { inspectedContainer, inspectedVolume, inspectedName } from "../../../src/takeover/inventory.ts";
+import { inspectedContainer, inspectedName, inspectedVolume } from "../../../src/takeover/inventory.ts";
 import type { Conversion } from "../../../src/takeover/journal.ts";
 import { convert, type TakeoverStep } from "../../../src/takeover/steps.ts";
 
@@ -117,6 +117,7 @@ test("Docker's firewall rules are removed, and the user's stay", () => {
     "FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
     "FORWARD -i docker0 ! -o docker0 -j ACCEPT",
     'INPUT -p udp -m udp --dport 4789 -m u32 --u32 "0x0>>0x16&0x3c@0xc&0xffffff00=0x100100" -j DROP',
+    "OUTPUT -p udp -m udp --dport 4789 -m owner --socket-exists -m mark --mark 0xd0c4e3 -j MARK --set-xmark 0x0/0xffffffff",
   ];
   const users = [
     "FORWARD -j DOCKER-USER",
