@@ -92,6 +92,16 @@ export function struct<F extends Record<string, Decoder<unknown>>>(
   };
 }
 
+/**
+ * Whether a value of unknown type is a zero value: null, false, 0, an empty string or list, or a struct of those. Keys
+ * that cannot name a field belong to a map, in which they are content.
+ */
+export function isZeroValue(value: unknown): boolean {
+  if (Array.isArray(value)) return value.length === 0;
+  if (typeof value !== "object" || value === null) return !value;
+  return Object.entries(value).every(([key, entry]) => /^[a-z][\w-]*$/i.test(key) && isZeroValue(entry));
+}
+
 function unknownField(given: unknown, decoded: unknown, path: string): string | undefined {
   if (typeof given !== "object" || typeof decoded !== "object" || !given || !decoded) return undefined;
   for (const [key, value] of Object.entries(given)) {

@@ -1,6 +1,7 @@
 /** Decodes a configuration file (`skeind.json` or Docker's `daemon.json`) and converts its values to flag syntax. */
-import { invalid, messageOf } from "../base/errors.ts";
+
 import { isObject } from "../base/collections/object.ts";
+import { invalid, messageOf } from "../base/errors.ts";
 import { decodeText } from "../base/text-encoding.ts";
 import { parseBool } from "../engine/values.ts";
 import { type FixedSetting, fixedSettings } from "./docker-settings.ts";
@@ -23,11 +24,16 @@ export function decodeConfigText(bytes: Uint8Array, path: string): string {
   return text;
 }
 
+export interface FileExceptions {
+  readonly isUnused?: (name: string) => boolean;
+  readonly ignored?: readonly string[];
+}
+
 /**
  * Parses a configuration file. All invalid keys are reported in one error, except that an invalid setting for which
- * `isUnused` holds is returned without a value.
+ * `isUnused` holds is returned without a value. The keys in `ignored` are skipped.
  */
-export function fromFile(text: string, path: string, isUnused?: (name: string) => boolean): Values {
+export function fromFile(text: string, path: string, { isUnused, ignored = [] }: FileExceptions = {}): Values {
   if (text.trim() === "") return new Map();
   let parsed: unknown;
   try {
@@ -42,6 +48,7 @@ export function fromFile(text: string, path: string, isUnused?: (name: string) =
   const { proxies, ...rest } = parsed;
   const all = isObject(proxies) ? { ...proxies, ...rest } : parsed;
   for (const [key, value] of Object.entries(all)) {
+    if (ignored.includes(key)) continue;
     const setting = settingNamed(key);
     if (!setting || ("flagOnly" in setting && setting.flagOnly)) {
       wrong.push(`unknown setting ${JSON.stringify(key)}`);

@@ -3,12 +3,14 @@
  * invalid value.
  */
 import { isObject } from "../base/collections/object.ts";
+import { isZeroValue } from "../base/go-json.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 
 function fieldsOf(value: unknown, names: readonly string[]): Fields {
   if (!isObject(value)) throw new Error("must be an object");
-  for (const name of Object.keys(value)) if (!names.includes(name)) throw new Error(`has an unknown field ${name}`);
+  for (const [name, given] of Object.entries(value))
+    if (!names.includes(name) && !isZeroValue(given)) throw new Error(`has an unknown field ${name}`);
   return value;
 }
 
@@ -44,7 +46,7 @@ export function runtimeText(value: unknown, key: string): string[] {
   const args = isNothing(runtimeArgs) ? [] : runtimeArgs;
   if (!isTexts(args)) throw new Error("must have a list of strings as runtimeArgs");
   // nvidia-ctk writes `"args": []`, which Docker ignores too.
-  const [more] = Object.entries(rest).filter(([, given]) => !isNothing(given));
+  const [more] = Object.entries(rest).filter(([, given]) => !isZeroValue(given));
   if (more) throw new Error(`cannot have ${more[0]}: set the path of a wrapper script instead`);
   if (!isNothing(runtimeType) && runtimeType !== RUNC_SHIM)
     throw new Error(
@@ -86,10 +88,11 @@ export function cacheTexts(value: unknown, key: string): string[] {
   if (!isObject(value)) throw new Error("must be an object");
   const part = key.toLowerCase();
   const isDefault = part === "entitlements" && Object.entries(value).every(([name, on]) => entitlements[name] === on);
-  if (isDefault || part === "history") return [];
+  if (isDefault || part === "history" || (!["gc", "entitlements"].includes(part) && isZeroValue(value))) return [];
   if (part !== "gc") throw new Error("is not supported: the only builder setting is gc");
   return Object.entries(value).flatMap(([name, given]) => {
     const known = Object.keys(cacheFields).find((field) => field.toLowerCase() === name.toLowerCase());
+    if (!known && isZeroValue(given)) return [];
     if (!known) throw new Error(`cannot have ${name}: the cache always evicts the least recently used entries`);
     return given === "" ? [] : [`${cacheFields[known]}=${String(given)}`];
   });

@@ -1,10 +1,12 @@
 /** Merges the sources of settings. Flags take precedence over the configuration file, and both over Docker's file. */
 import { readFileSync } from "node:fs";
 import { errnoOf, SkeinError } from "../base/errors.ts";
-import { decodeConfigText, fromFile, settingNamed, type Values } from "./config-file.ts";
+import { decodeConfigText, type FileExceptions, fromFile, settingNamed, type Values } from "./config-file.ts";
 import { DOCKER_CONFIG, providesDockerUnits } from "./docker-units.ts";
 
 export const SKEIN_CONFIG = "/etc/skein/skeind.json";
+/** The setting that lists the keys to skip in Docker's file. */
+export const IGNORED_KEYS = "docker-config-ignore";
 
 /** What became of the settings in Docker's file. */
 export interface DockerImport {
@@ -22,9 +24,9 @@ const unreadable: Readonly<Record<string, string>> = {
   EACCES: "permission denied",
 };
 
-function readFile(path: string, mustExist: boolean, isUnused?: (name: string) => boolean): Values {
+function readFile(path: string, mustExist: boolean, exceptions?: FileExceptions): Values {
   try {
-    return fromFile(decodeConfigText(readFileSync(path), path), path, isUnused);
+    return fromFile(decodeConfigText(readFileSync(path), path), path, exceptions);
   } catch (error) {
     const reason = unreadable[errnoOf(error) ?? ""];
     if (!reason) throw error;
@@ -46,7 +48,7 @@ export function mergeSources(flags: Values): { values: Values; fromDocker: Docke
   const isPlace = (name: string) => settingNamed(name)?.place === true;
   const isUnused = (name: string) => isPlace(name) || own.has(name);
   // As in Docker, the file may be missing if it has the default path.
-  const theirs = readFile(path, path !== DOCKER_CONFIG, isUnused);
+  const theirs = readFile(path, path !== DOCKER_CONFIG, { isUnused, ignored: own.get(IGNORED_KEYS) ?? [] });
   const names = [...theirs.keys()];
   const differs = (name: string) => JSON.stringify(own.get(name)) !== JSON.stringify(theirs.get(name));
   return {

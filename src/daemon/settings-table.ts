@@ -507,6 +507,13 @@ export const settings: readonly Setting[] = [
     help: "import settings from a Docker file such as /etc/docker/daemon.json, except sockets and directories; flags and --config-file take precedence (default: that file if Skein provides docker.service)",
   },
   {
+    name: "docker-config-ignore",
+    kind: "list",
+    value: "KEY",
+    help: `key of that file to skip, such as one that Skein does not know; ${REPEATABLE}`,
+    place: true,
+  },
+  {
     name: "validate",
     kind: "switch",
     value: "",

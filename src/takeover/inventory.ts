@@ -1,6 +1,7 @@
 /** Lists an engine's containers, networks, volumes and images through the Engine API, for Docker and Skein alike. */
 import { isDeepStrictEqual } from "node:util";
 import { anything, bool, type Decoded, dict, int, list, optional, str, struct } from "../base/go-json.ts";
+import { shortId } from "../base/id.ts";
 import { splitReference } from "../base/image-reference.ts";
 import { containerConfig, endpointSettings, hostConfig, networkCreate } from "../engine/request-schemas.ts";
 import type { EngineClient } from "./engines/client.ts";
@@ -182,6 +183,9 @@ export const serviceOf = ({ Config, isTask }: InspectedContainer): string =>
 /** Describes a container in findings: "service NAME" for a task, and "container NAME" otherwise. */
 export const workloadLabel = (container: InspectedContainer): string =>
   serviceOf(container) ? `service ${serviceOf(container)}` : `container ${inspectedName(container)}`;
+
+export const imageLabel = ({ Id, RepoTags, RepoDigests }: InventoryImage): string =>
+  RepoTags[0] ?? RepoDigests[0] ?? shortId(Id.replace("sha256:", ""));
 
 export async function listImages(client: EngineClient): Promise<InventoryImage[]> {
   const named = (names: string[]) => names.filter((name) => !name.startsWith("<none>"));

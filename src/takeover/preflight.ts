@@ -2,10 +2,13 @@
 import { existsSync, statfsSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { int, struct } from "../base/go-json.ts";
+import { formatSize } from "../base/size.ts";
+import { realPath } from "../base/storage/file.ts";
 import { missingFeature } from "../kernel/feature.ts";
+import { mountPointsIn } from "../kernel/mounts/mount.ts";
 import { layerSize } from "../runtime/layer-size.ts";
-import { accountForDocker, accountForObjects, accountForSkein, bindsOf } from "./accounting.ts";
 import { abandonedTasks } from "./abandoned-tasks.ts";
+import { accountForDocker, accountForObjects, accountForSkein, bindsOf } from "./accounting.ts";
 import { copyRemedy, dataRootFindings } from "./data-root.ts";
 import type { EngineClient } from "./engines/client.ts";
 import type { EngineControl } from "./engines/control.ts";
@@ -17,21 +20,19 @@ import { mountOf } from "./host/files.ts";
 import { listedOf } from "./host/images.ts";
 import { dockerLayers, type LayerLocator, logFiles, skeinLayers } from "./host/layers.ts";
 import { movablePlugins, pluginsOf } from "./host/plugins.ts";
-import { pluginFindings } from "./plugin-findings.ts";
-import { realPath } from "../base/storage/file.ts";
-import { formatSize } from "../base/size.ts";
-import { mountPointsIn } from "../kernel/mounts/mount.ts";
 import { withRuntime } from "./host/skein-state.ts";
 import { storedInventory } from "./host/stored-objects.ts";
-import { type EngineRoot, volumeHasFiles, isVolume, straysOf, volumesOf } from "./host/volumes.ts";
-import { encryptionFindings, takeoverHostFindings, localDataOf, stateFindings } from "./host-findings.ts";
-import { type Inventory, type InventoryImage, listImages, inspectedName, takeInventory } from "./inventory.ts";
+import { type EngineRoot, isVolume, straysOf, volumeHasFiles, volumesOf } from "./host/volumes.ts";
+import { encryptionFindings, localDataOf, stateFindings, takeoverHostFindings } from "./host-findings.ts";
+import { type Inventory, type InventoryImage, inspectedName, listImages, takeInventory } from "./inventory.ts";
 import { readImageIds, type TakeoverJournal } from "./journal.ts";
+import { pluginFindings } from "./plugin-findings.ts";
 import { listServices, rehearseDevices, rehearseImages, rehearseServiceMounts, rehearseStarts } from "./rehearsal.ts";
 import { changedSettings, dockerSettings, planSettings, type SettingsPlan } from "./settings.ts";
 import { refuse, warn } from "./swarm/findings.ts";
 import { swarmTakeover } from "./swarm/index.ts";
-import type { TakeoverFinding, SwarmMembership } from "./swarm/types.ts";
+import type { SwarmMembership, TakeoverFinding } from "./swarm/types.ts";
+import { unknownFieldFindings } from "./unknown-fields.ts";
 
 /** Skein stops unpacking images when less than this is free. */
 const RESERVE = 512 * 2 ** 20;
@@ -164,6 +165,7 @@ export async function checkTakeover(
   const { client } = engines.docker;
   const inventory = await takeInventory(client);
   const services = await listServices(client, inventory);
+  const stored = await imagesAt(client);
   const theirs = dockerSettings(docker);
   const settings = planSettings(theirs, skein);
   const unit = docker.isUnit ? planUnit(readUnitFacts()) : { text: "", findings: [] };
@@ -177,6 +179,7 @@ export async function checkTakeover(
     ...settings.findings,
     ...unit.findings,
     ...takeoverFindings(inventory, settings.config),
+    ...(await unknownFieldFindings(client, inventory, stored.images)),
     ...dataRootFindings(docker.root, skein.dataRoot),
     ...accountForDocker(docker.root, skein.dataRoot, inventory, mounts),
     ...(await rehearseDevices(inventory, settings.config)),
@@ -205,7 +208,7 @@ export async function checkTakeover(
     inventory,
     membership,
     findings,
-    ...(await imagesAt(client)),
+    ...stored,
     layers: dockerLayers(inventory.info),
     copied: Object.keys(readImageIds(skein.dataRoot)),
   });

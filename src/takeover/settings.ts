@@ -6,21 +6,29 @@ import { isAbsolute } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { isObject } from "../base/collections/object.ts";
 import { messageOf } from "../base/errors.ts";
+import { isZeroValue } from "../base/go-json.ts";
 import { isSameFile, readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
 import { decodeConfigText, fromFile, isFixed, settingNamed, type Values } from "../daemon/config-file.ts";
 import { DOCKER_CONFIG } from "../daemon/docker-units.ts";
 import { fromFlags } from "../daemon/flags.ts";
-import { SKEIN_CONFIG } from "../daemon/setting-sources.ts";
+import { IGNORED_KEYS, SKEIN_CONFIG } from "../daemon/setting-sources.ts";
 import { type DaemonConfig, SKEIN_HOST } from "../daemon/settings.ts";
 import { DOCKER_SOCKET } from "../daemon/socket-guard.ts";
-import { daemonConfigOf, type DockerInstallation, type SkeinInstallation } from "./engines/discovery.ts";
+import { parseBool } from "../engine/values.ts";
+import { type DockerInstallation, daemonConfigOf, type SkeinInstallation } from "./engines/discovery.ts";
 import type { TakeoverJournal } from "./journal.ts";
-import { refuse, rejection, warn } from "./swarm/findings.ts";
+import { confirm, refuse, rejection, warn } from "./swarm/findings.ts";
 import type { TakeoverFinding } from "./swarm/types.ts";
 
 /** Settings marked `place`, such as paths, do not carry over. These are the exceptions, because clients need them. */
 const sharedPlaces = /^(group|tls.*)$/;
+
+/** The keys of `features` in Docker 20.10 to 29.10. Both daemons accept any other key too. */
+const knownFeatures = /^(buildkit|cdi|containerd-(snapshotter|migration)|embedded-containerd|time-namespaces)$/;
+
+const unknownSetting = (name: string): TakeoverFinding =>
+  confirm("settings", `Skein does not know ${name}, and would ignore it`, "upgrade Skein, or do without it");
 
 export const settingsText = (settings: object): string => `${JSON.stringify(settings, null, 2)}\n`;
 export const parseSettingsObject = (text: string | undefined): Record<string, unknown> => {
@@ -50,6 +58,11 @@ export function dockerSettings({
     .join("\0")
     .split(/\0(?=-\D)/)
     .filter(Boolean)) {
+    const [, name, value = "true"] = /^--([^=\0]+)(?:[=\0](.*))?$/s.exec(words) ?? [];
+    if (name !== undefined && !settingNamed(name)) {
+      if (!["", "0", "false"].includes(value)) findings.push(unknownSetting(`--${name}`));
+      continue;
+    }
     const problem = rejection(() => {
       const given = fromFlags(words.replace(/\0(?=-\d)/, "=").split("\0"));
       for (const [name, texts] of given) flags.set(name, [...(flags.get(name) ?? []), ...texts]);
@@ -90,12 +103,11 @@ export interface SettingsPlan {
 type Skein = Pick<SkeinInstallation, "flags" | "configFile" | "dataRoot" | "isUnit">;
 
 /** Refuses one of Docker's settings. The remedy is a neutral value in Skein's file, which overrides Docker's value. */
-function refusal(key: string, problem: string, docker: DockerSettings, { configFile }: Skein): TakeoverFinding {
+function refusal(key: string, problem: string, { configFile }: Skein): TakeoverFinding {
   const setting = settingNamed(key);
-  if (!setting) return refuse("settings", problem, `remove it from ${docker.path}`);
-  const [text = ""] = isFixed(setting) ? setting.accepted : [];
+  const [text = ""] = setting && isFixed(setting) ? setting.accepted : [];
   const neutral = { list: [], map: {}, switch: text === "true", number: Number(text), size: 0, text };
-  const line = `${JSON.stringify(key)}: ${JSON.stringify(neutral[setting.kind])}`;
+  const line = `${JSON.stringify(key)}: ${JSON.stringify(neutral[setting?.kind ?? "text"])}`;
   return refuse("settings", problem, `to do without it, set ${line} in ${configFile}`);
 }
 
@@ -103,7 +115,7 @@ function refusal(key: string, problem: string, docker: DockerSettings, { configF
 function additionsOf(docker: DockerSettings, own: Values, isUnit: boolean): Record<string, unknown> {
   const isWanted = (key: string) => {
     const setting = settingNamed(key);
-    if (!setting) return true;
+    if (!setting || own.get(IGNORED_KEYS)?.includes(key)) return false;
     return !own.has(setting.name) && !("flagOnly" in setting) && (!setting.place || sharedPlaces.test(setting.name));
   };
   const isFlag = (key: string) => docker.flags.has(settingNamed(key)?.name ?? "");
@@ -125,12 +137,24 @@ function additionsOf(docker: DockerSettings, own: Values, isUnit: boolean): Reco
   return additions;
 }
 
+/** The features that are enabled in Docker and that Skein does not know. */
+function unknownFeatures({ file, flags }: DockerSettings): string[] {
+  const inFile = Object.entries(isObject(file.features) ? file.features : {}).map((entry) => entry.join("="));
+  return [...inFile, ...(flags.get("features") ?? [])].flatMap((text) => {
+    const [name = "", value = ""] = text.split("=");
+    return parseBool(value) && !knownFeatures.test(name) ? `the feature ${name}` : [];
+  });
+}
+
 /** Plans Skein's configuration. Its own settings take precedence, and each Docker setting it rejects is a finding. */
 export function planSettings(docker: DockerSettings, skein: Skein): SettingsPlan {
   const before = readFileIfAny(skein.configFile);
   const own = new Map([...fromFile(before ?? "", skein.configFile), ...fromFlags(skein.flags)]);
   const additions = additionsOf(docker, own, skein.isUnit);
-  const findings = [...docker.findings];
+  const ignored = own.get(IGNORED_KEYS) ?? [];
+  const unknown = Object.keys(docker.file).filter((key) => !settingNamed(key) && !ignored.includes(key));
+  const named = [...unknown.filter((key) => !isZeroValue(docker.file[key])), ...unknownFeatures(docker)];
+  const findings = [...docker.findings, ...named.map(unknownSetting)];
   const configWith = (keys: readonly string[]) => {
     const values = fromFile(JSON.stringify(Object.fromEntries(keys.map((key) => [key, additions[key]]))), docker.path);
     const asFlags = [...values].flatMap(([name, texts]) => texts.map((text) => `--${name}=${text}`));
@@ -145,7 +169,7 @@ export function planSettings(docker: DockerSettings, skein: Skein): SettingsPlan
   }
   for (const key of waiting()) {
     const [problem = ""] = (rejection(() => configWith([...added, key])) ?? "").split("\n");
-    findings.push(refusal(key, problem, docker, skein));
+    findings.push(refusal(key, problem, skein));
   }
   const init = dockerSetting(docker, "init-path");
   if (!["", "docker-init"].includes(init) && !own.has("init-path"))
@@ -159,12 +183,14 @@ export function planSettings(docker: DockerSettings, skein: Skein): SettingsPlan
   // Do not copy the settings that skeind reads from daemon.json, because a copy would override later edits there.
   const written = Object.fromEntries(Object.entries(additions).filter(([key]) => !imports || !isImported(key, docker)));
   if (imports && !own.has("docker-config")) Object.assign(written, importOf(docker.path, skein));
-  if (Object.keys(written).length === 0) return { config, added, change: undefined, findings };
+  // skeind would refuse to start with a key in daemon.json that it does not know.
+  const skipped = imports && unknown.length > 0 ? { [IGNORED_KEYS]: [...ignored, ...unknown] } : {};
+  if (Object.keys({ ...written, ...skipped }).length === 0) return { config, added, change: undefined, findings };
   if (isShared) findings.push(refuse("settings", `${docker.path} is Docker's`, "give skeind its own file"));
   return {
     config,
     added,
-    change: { before, after: settingsText({ ...written, ...parseSettingsObject(before) }) },
+    change: { before, after: settingsText({ ...written, ...parseSettingsObject(before), ...skipped }) },
     findings,
   };
 }

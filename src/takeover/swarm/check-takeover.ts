@@ -3,8 +3,8 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { messageOf } from "../../base/errors.ts";
 import { announceDefaultPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
-import { unlockKeyOf } from "../../swarm/manager/membership/keys/autolock.ts";
 import { requiredEncryptionOf, spiFixFor } from "../../swarm/manager/deciding/overlay/encryption.ts";
+import { unlockKeyOf } from "../../swarm/manager/membership/keys/autolock.ts";
 import { supportedVersionOf } from "../../swarm/store/etcd/version.ts";
 import { dockerMembership, isJoining } from "./docker/node-files.ts";
 import { WAL_DIR } from "./docker/raft-reader.ts";
@@ -17,6 +17,7 @@ import { localDataFindings } from "./local-data.ts";
 import { skeinMembership } from "./skein-node.ts";
 import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
 import type { SwarmCheckOptions, TakeoverFinding } from "./types.ts";
+import { unknownSwarmFields, unknownTaskFields } from "./unknown-fields.ts";
 import { unsupportedObjects } from "./unsupported.ts";
 
 const foreignNames: Readonly<Record<string, string>> = { volume: "cluster volume" };
@@ -69,7 +70,9 @@ export async function checkSwarmTakeover(options: SwarmCheckOptions, now = Date.
 function workerFindings({ dockerDir, local }: SwarmCheckOptions): TakeoverFinding[] {
   if (!local || local.runningTasks.size === 0) return [];
   try {
-    return localDataFindings(readDockerTasks(dockerDir), local);
+    const tasks = readDockerTasks(dockerDir);
+    const running = tasks.filter(({ id }) => local.runningTasks.has(id));
+    return [...localDataFindings(tasks, local), ...unknownTaskFields(running)];
   } catch (error) {
     const problem = `its tasks cannot be read (${messageOf(error)}), so some may restart on another node without their data`;
     return [confirm("this node", problem, "repeat the check, or make sure that services with local data are pinned")];
@@ -141,5 +144,6 @@ async function managerFindings(
       ),
     );
   }
+  findings.push(...unknownSwarmFields(objects));
   return [...findings, ...unsupportedObjects(objects, cluster), ...(await dryRun(store, clusterId, now))];
 }

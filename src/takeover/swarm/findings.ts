@@ -11,6 +11,9 @@ export const refuse = finding("refuse");
 export const confirm = finding("confirm");
 export const warn = finding("warn");
 
+export const unknownField = (object: string, field: string): TakeoverFinding =>
+  confirm(object, `Skein does not know its field ${field}, and would ignore it`, "upgrade Skein, or do without it");
+
 export const nameIn = ({
   id,
   spec,

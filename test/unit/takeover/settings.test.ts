@@ -111,19 +111,27 @@ test("all refused settings are reported at once, and following their remedies en
   assert.deepEqual(Object.keys(JSON.parse(readFileSync(configFile, "utf8"))).sort(), Object.keys(file).sort());
   const { findings: left, change } = plan(file);
   assert.deepEqual(left, []);
-  const remedied = readFileSync(configFile);
   writeFileSync(configFile, change?.after ?? "");
   assert.ok(daemonConfigOf(["--config-file", configFile]).fromDocker, "skeind starts with both files");
-  writeFileSync(configFile, remedied);
-  const unknown = plan({ "of-docker-30": 1 }, "--first", "--second=1").findings;
+});
+
+test("an unknown setting needs consent unless it has its zero value, and skeind then starts", (t) => {
+  const { configFile, daemonJson, plan } = host(t, '{"docker-config-ignore":["earlier"]}');
+  const unset = { off: false, none: null, "apparmor-profile": "", extensions: { enable: [] } };
+  const nested = { builder: { gc: { enabled: true, later: 0 } }, features: { cdi: true, asked: true, other: false } };
+  const file = { ...unset, ...nested, earlier: 1, "of-docker-30": { enable: ["a"] }, mtu: 1400 };
+  const flags = ["--first", "--second=1", "--third", "x", "--no=false", "--empty=", "--feature=flagged"];
+  const { findings, change } = plan(file, ...flags);
   assert.deepEqual(
-    unknown.map(({ problem, remedy }) => `${/--\w+|of-docker-30/.exec(problem)}: ${remedy.split(" /")[0]}`),
-    [
-      "--first: restart dockerd without this flag",
-      "--second: restart dockerd without this flag",
-      "of-docker-30: remove it from",
-    ],
+    findings.map(({ verdict, problem }) => `${verdict} ${/know (.*),/.exec(problem)?.[1]}`),
+    ["--first", "--second", "--third", "of-docker-30", "the feature asked", "the feature flagged"].map(
+      (name) => `confirm ${name}`,
+    ),
   );
+  writeFileSync(configFile, change?.after ?? "");
+  assert.ok(daemonConfigOf(["--config-file", configFile]).fromDocker?.taken.includes("mtu"));
+  writeFileSync(daemonJson, JSON.stringify({ ...file, mut: 1400 }));
+  assert.throws(() => daemonConfigOf(["--config-file", configFile]), /unknown setting "mut"/);
 });
 
 test("ordering, mounts and limits of Docker's unit carry over, and the rest is reported", () => {
