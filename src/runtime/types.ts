@@ -236,8 +236,11 @@ export interface ImageStore {
     options?: { readonly names?: readonly string[]; readonly platforms?: readonly Platform[] },
   ): Promise<void>;
   tag(nameOrId: string, reference: string): Promise<void>;
-  /** Names an image NAME@DIGEST. The digest is not verified: it must come from an engine that pulled the image. */
-  addDigest(id: string, reference: string): Promise<void>;
+  /**
+   * Names an image NAME@DIGEST. The digest is not verified: it must come from an engine that has the image. One that no
+   * registry has is recorded like the digest of an image from another node, so the image does not count as pulled.
+   */
+  addDigest(id: string, reference: string, isInRegistry: boolean): Promise<void>;
   /**
    * Returns Docker's list of what was untagged and deleted. Throws `conflict` if the image is in use and `force` is not
    * set.

@@ -51,6 +51,8 @@ function fieldsOf(document: unknown, path = "", fields: Fields = {}): Fields {
 const volatile: readonly RegExp[] = [
   /^container \S*: (Id|Created|Image|RestartCount|GraphDriver\..*)$/,
   /^container \S*: State\.(?!Running$|Paused$)/,
+  // Compose's record of the images' IDs, which is translated with them.
+  /^container \S*: Config\.Labels\.com\.docker\.compose\.image(-volume-digest)?$/,
   // The client's terminal, and two settings for Windows.
   /^container \S*: (HostConfig\.(ConsoleSize.*|Isolation)|Config\.ArgsEscaped)$/,
   // The lasting effects of a mount's mode are compared through `RW` and `Propagation`.

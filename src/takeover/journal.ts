@@ -148,7 +148,7 @@ const imagesPath = (dataRoot: string): string => join(takeoverDir(dataRoot), "im
 
 /**
  * Skein's id of each image that was copied, by Docker's id. They differ if Docker uses containerd's image store. An
- * image that was made of a container's files is listed under that container's id.
+ * image that was made of a container's files, or is another platform of its image, is listed under that container's id.
  */
 export const readImageIds = (dataRoot: string): Record<string, string> =>
   imageIds(JSON.parse(readFileIfAny(imagesPath(dataRoot)) ?? "{}"), "");

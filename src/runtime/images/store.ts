@@ -2,9 +2,10 @@
 import type { Readable, Writable } from "node:stream";
 import { Mutex, Semaphore } from "../../base/async.ts";
 import { invalid, messageOf, notFound, notImplemented } from "../../base/errors.ts";
+import { familiar, normalise, parseReference } from "../../base/image-reference.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Platform } from "../../base/platform.ts";
-import { type Containerd, collectGarbage, releaseOrphanedLeases, type Lease, withLease } from "../containerd/client.ts";
+import { type Containerd, collectGarbage, type Lease, releaseOrphanedLeases, withLease } from "../containerd/client.ts";
 import { login } from "../registry/login.ts";
 import { noRules, type RegistryRules } from "../registry/registry-config.ts";
 import type {
@@ -32,20 +33,19 @@ import type {
 import { imageOfLayer, storeImage } from "./assemble.ts";
 import { commitContainer } from "./commit.ts";
 import { inspectDistribution } from "./distribution.ts";
-import { registrySink, registrySource } from "./remote-content.ts";
 import { finderOf, withAllTags } from "./find.ts";
 import { indexFor, statementsOf } from "./index-subset.ts";
 import { ContainerdLayers } from "./layers.ts";
 import { loadArchive } from "./load.ts";
 import { mediaTypes } from "./manifest.ts";
+import { imageFor, membersOf, othersOf, storeIndex } from "./multi-platform.ts";
 import { offerImage, taggedImage } from "./offer.ts";
 import { type PullOptions, pullImage, resolveTag, tagsOf, takeImage } from "./pull.ts";
 import { pushImage } from "./push.ts";
 import { Records, type StoredImage } from "./records.ts";
-import { familiar, normalise, parseReference } from "../../base/image-reference.ts";
+import { registrySink, registrySource } from "./remote-content.ts";
 import { LayerUsers, planRemoval, removalList } from "./remove.ts";
 import { saveArchive } from "./save.ts";
-import { imageFor, storeIndex, membersOf, othersOf } from "./multi-platform.ts";
 import { type Compression, sniff } from "./sniff.ts";
 import { writeBlob } from "./write.ts";
 
@@ -236,16 +236,23 @@ export class ContainerdImages implements ImageStore {
     await this.#name(nameOrId, reference);
   }
 
-  addDigest(id: string, reference: string): Promise<void> {
-    return this.#name(id, reference);
+  addDigest(id: string, reference: string, isInRegistry: boolean): Promise<void> {
+    return this.#name(id, reference, !isInRegistry);
   }
 
-  async #name(nameOrId: string, reference: string): Promise<void> {
+  async #name(nameOrId: string, reference: string, isFetched = false): Promise<void> {
     await this.#names.run(async () => {
       const { image, name = image.id } = await this.#must(nameOrId);
       const record = await this.#records.get(image.id);
       if (!record) throw notFound(`No such image: ${nameOrId}`);
-      await this.#records.point(normalise(reference), image.id, record.target, undefined, image.indexes[name]);
+      await this.#records.point(
+        normalise(reference),
+        image.id,
+        record.target,
+        undefined,
+        image.indexes[name],
+        isFetched,
+      );
     });
   }
 

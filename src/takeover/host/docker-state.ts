@@ -9,19 +9,21 @@ import {
   type InspectedContainer,
   type InspectedNetwork,
   inspect,
+  inspectedName,
   isSameJson,
   listedImage,
-  inspectedName,
   TEMPORARY_PREFIX,
   takeInventory,
 } from "../inventory.ts";
 import type { MovedContainer } from "../journal.ts";
 import type { TakeoverOutput } from "../output.ts";
+import { withComposeImages } from "./compose-labels.ts";
+import { inspectDockerImage } from "./containerd-images.ts";
 import { flush, mountOf, replaceTree } from "./files.ts";
 import { isPrimaryNetwork, withFixedAddresses } from "./fixed-addresses.ts";
 import { copyLogs, dockerLayers, hasJsonLog } from "./layers.ts";
 import { requestOf } from "./skein-state.ts";
-import { containerDependencies, movedEndpoints, inStartOrder, noRestart, referredTo } from "./workloads.ts";
+import { containerDependencies, inStartOrder, movedEndpoints, noRestart, referredTo } from "./workloads.ts";
 
 /** Appended to the name of a container of Docker's that was removed under Skein. */
 const RETIRED_SUFFIX = ".before-skein";
@@ -156,8 +158,13 @@ async function create(sync: ContainerSync, moved: MovedContainer): Promise<Inspe
     // Docker 28 ignores the MAC address when it connects a stopped container.
     const withMac = isOlder ? [] : movedEndpoints(moved).filter(([, { MacAddress }]) => MacAddress);
     const sharesNetwork = HostConfig.NetworkMode.startsWith("container:");
+    const identify = async (ref: string) => {
+      const image = await inspectDockerImage(client, ref);
+      return image && { id: image.id, manifest: image.variants[0]?.manifest };
+    };
     const request = {
       ...Config,
+      Labels: await withComposeImages(moved.stopped, await identify(imageId), identify),
       MacAddress: isOlder ? primary[0]?.[1].MacAddress : undefined,
       ...(sharesNetwork && { Hostname: "", ExposedPorts: {} }),
       ...(HostConfig.UTSMode === "host" && { Hostname: "" }),

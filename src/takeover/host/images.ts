@@ -4,20 +4,27 @@ import { PassThrough } from "node:stream";
 import { text } from "node:stream/consumers";
 import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { dict, str, struct } from "../../base/go-json.ts";
-import { familiar, splitReference } from "../../base/image-reference.ts";
 import { shortId } from "../../base/id.ts";
-import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
+import { familiar, splitReference } from "../../base/image-reference.ts";
+import { formatPlatform, normalPlatform, type Platform } from "../../base/platform.ts";
 import { formatSize } from "../../base/size.ts";
+import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import type { Image, ImageStore } from "../../runtime/types.ts";
 import type { EngineClient } from "../engines/client.ts";
-import { type InspectedContainer, type InventoryImage, listedImage, listImages, inspectedName } from "../inventory.ts";
+import {
+  engineInfo,
+  type InspectedContainer,
+  type InventoryImage,
+  imageLabel,
+  inspectedName,
+  listedImage,
+  listImages,
+} from "../inventory.ts";
 import { readImageIds, writeImageIds } from "../journal.ts";
 import type { TakeoverOutput } from "../output.ts";
+import { inspectDockerImage, unpublishedDigests } from "./containerd-images.ts";
 import { flush } from "./files.ts";
 import { flattenContainer, flattenImage } from "./flatten.ts";
-
-const labelOf = ({ Id, RepoTags, RepoDigests }: InventoryImage): string =>
-  RepoTags[0] ?? RepoDigests[0] ?? shortId(Id.replace("sha256:", ""));
 
 /** The listed images, and the intermediate ones that `used` names. */
 async function imagesOf(client: EngineClient, used: readonly string[]): Promise<InventoryImage[]> {
@@ -37,15 +44,24 @@ async function copyEach(
   copy: (image: InventoryImage) => Promise<void>,
 ): Promise<void> {
   for (const [index, image] of images.entries()) {
-    out.say(`  [${index + 1}/${images.length}] ${labelOf(image)} (${formatSize(image.Size)})`);
+    out.say(`  [${index + 1}/${images.length}] ${imageLabel(image)} (${formatSize(image.Size)})`);
     try {
       await copy(image);
     } catch (error) {
-      throw new SkeinError("internal", `failed to copy the image ${labelOf(image)}: ${messageOf(error)}`, {
+      throw new SkeinError("internal", `failed to copy the image ${imageLabel(image)}: ${messageOf(error)}`, {
         hint: "fix the cause, or remove the image, and repeat the command",
       });
     }
   }
+}
+
+/** Copies an image, or one platform of it, and returns its ID in Skein. */
+async function transfer(docker: EngineClient, id: string, store: ImageStore, platform?: Platform): Promise<string> {
+  const query = new URLSearchParams({ names: id, ...(platform && { platform: JSON.stringify(platform) }) });
+  const [loaded = ""] = await store.load(await docker.send("GET", `/images/get?${query}`));
+  const image = await store.find(loaded);
+  if (!image) throw notFound("Docker's archive contains no image");
+  return image.id;
 }
 
 /** Copies one image from Docker to Skein, and returns its ID in Skein. Returns undefined if Docker does not have it. */
@@ -56,18 +72,48 @@ async function copyImage(
   out: TakeoverOutput,
 ): Promise<string | undefined> {
   // Docker is in use, so the image may have been removed since it was listed.
-  if (!(await docker.find(`/images/${id}/json`, listedImage))) return undefined;
+  const image = await inspectDockerImage(docker, id);
+  if (!image) return undefined;
   try {
-    const [loaded = ""] = await store.load(await docker.send("GET", `/images/get?names=${id}`));
-    const image = await store.find(loaded);
-    if (!image) throw notFound("Docker's archive contains no image");
-    return image.id;
+    // Docker's archive describes this host's platform if the index lists it, even if another one was pulled.
+    return await transfer(docker, id, store, image.isPartial ? image.variants[0]?.platform : undefined);
   } catch (error) {
     if (!/is missing|content digest .* not found/.test(messageOf(error))) throw error;
     out.say("    Docker cannot save all its layers, so its files are copied as one layer");
     return await flattenImage(docker, id, store);
   }
 }
+
+/**
+ * Copies the other platforms of multi-platform images that containers were created from, and lists them in `ids` under
+ * those containers. Returns their number.
+ */
+async function copyUsedVariants(
+  docker: EngineClient,
+  used: readonly string[],
+  store: ImageStore,
+  ids: Record<string, string>,
+  out: TakeoverOutput,
+): Promise<number> {
+  const find = await store.finder();
+  let copied = 0;
+  for (const id of new Set(used)) {
+    const variants = (await inspectDockerImage(docker, id))?.variants ?? [];
+    for (const { platform, containers } of variants.length > 1 ? variants : []) {
+      const isCopy = (image: Image | undefined) => image && isSamePlatform(image, platform);
+      const lacking = containers.filter((container) => !isCopy(find(ids[container] ?? ids[id] ?? id)));
+      if (lacking.length === 0) continue;
+      out.say(`  ${formatPlatform(platform)} of ${shortId(id.replace("sha256:", ""))}`);
+      const copy = await transfer(docker, id, store, platform);
+      for (const container of lacking) ids[container] = copy;
+      copied++;
+    }
+  }
+  return copied;
+}
+
+const isSamePlatform = (a: Image, b: Platform): boolean =>
+  formatPlatform(normalPlatform(a)) === formatPlatform(normalPlatform(b));
 
 /** Returns the number of images that were copied. */
 export async function copyImagesToSkein(
@@ -87,16 +133,20 @@ export async function copyImagesToSkein(
     ids[Id] = id;
     writeImageIds(dataRoot, ids);
   });
+  const variants = await copyUsedVariants(docker, used, store, ids, out);
   const find = await store.finder();
+  const digests = images.flatMap(({ RepoDigests }) => RepoDigests);
+  const unpublished = await unpublishedDigests(await docker.get("/info", engineInfo), digests);
   for (const { Id, RepoTags, RepoDigests } of images) {
     const id = find(ids[Id] ?? Id)?.id;
     if (id === undefined) continue;
     ids[Id] = id;
     for (const tag of RepoTags) if (find(tag)?.id !== id) await store.tag(id, tag);
-    for (const digest of RepoDigests) if (find(digest)?.id !== id) await store.addDigest(id, digest);
+    for (const digest of RepoDigests)
+      if (find(digest)?.id !== id) await store.addDigest(id, digest, !unpublished.has(digest));
   }
   // containerd does not sync the layers that it unpacks.
-  if (missing.length > 0) flush(dataRoot);
+  if (missing.length + variants > 0) flush(dataRoot);
   writeImageIds(dataRoot, ids);
   return missing.length;
 }

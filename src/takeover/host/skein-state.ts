@@ -12,9 +12,10 @@ import { rootfsSpec } from "../../engine/containers/config/spec.ts";
 import { networkSpecOf } from "../../engine/networks/networks.ts";
 import { createNetworkController } from "../../network/controller.ts";
 import { startRuntime } from "../../runtime/runtime.ts";
-import type { Runtime } from "../../runtime/types.ts";
+import type { Image, Runtime } from "../../runtime/types.ts";
 import { type InspectedNetwork, inspectedName } from "../inventory.ts";
 import { type Conversion, type MovedContainer, readImageIds } from "../journal.ts";
+import { withComposeImages } from "./compose-labels.ts";
 import { containerRecordOf } from "./container-record.ts";
 import { ensureDirectory, flush, replaceTree } from "./files.ts";
 import { copyLogs, hasJsonLog, skeinLayers } from "./layers.ts";
@@ -47,13 +48,16 @@ export async function addContainers(
   containers: readonly MovedContainer[],
 ): Promise<void> {
   const ids = readImageIds(config.dataRoot);
-  const find = await runtime.images.finder();
+  const byName = await runtime.images.finder();
+  const find = (ref: string) => byName(ids[ref] ?? ref);
+  const identityOf = (image: Image | undefined) => image && { id: image.id, manifest: image.packed?.manifest.digest };
   ensureDirectory(join(config.dataRoot, "volumes"), 0o710);
   for (const moved of containers) {
     const { Id, Image } = moved.stopped;
-    const image = find(ids[Image] ?? Image) ?? find(ids[Id] ?? Image);
+    const image = (ids[Id] ? find(Id) : undefined) ?? find(Image);
     if (!image) throw notFound(`the image of the container ${inspectedName(moved.stopped)} is missing`);
     const record = containerRecordOf(moved, image.id, conversion, config, find);
+    const Labels = await withComposeImages(moved.stopped, identityOf(image), async (ref) => identityOf(find(ref)));
     const dir = containerDir(config.dataRoot, Id);
     ensureDirectory(dir, 0o710);
     await runtime.create(rootfsSpec(record));
@@ -61,7 +65,7 @@ export async function addContainers(
     await runtime.writableSize(Id);
     if (moved.layer) replaceTree(moved.layer, await skeinLayers(config)(moved.stopped));
     if (hasJsonLog(moved.stopped)) copyLogs(moved.logs, Id, dir, Id);
-    writeFileAtomic(join(dir, "container.json"), JSON.stringify(record));
+    writeFileAtomic(join(dir, "container.json"), JSON.stringify({ ...record, config: { ...record.config, Labels } }));
   }
   flush(config.dataRoot);
 }

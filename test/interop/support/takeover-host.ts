@@ -24,13 +24,18 @@ export const dockerVariants: readonly DockerVariant[] = [
   { title: "containerd's image store", isNewer: true, settings: { features: { "containerd-snapshotter": true } } },
 ];
 
-/** Starts a lab with one Docker host, `host`. */
-export async function dockerHost(name: string, subnet: string, { isNewer, settings }: DockerVariant): Promise<TestLab> {
+/** Starts a lab with one Docker host, `host`. The `others` run Skein. */
+export async function dockerHost(
+  name: string,
+  subnet: string,
+  { isNewer, settings }: DockerVariant,
+  others: readonly string[] = [],
+): Promise<TestLab> {
   const given = process.env.SKEIN_LAB_DOCKERD;
   if (isNewer) process.env.SKEIN_LAB_DOCKERD = newerDocker();
   else delete process.env.SKEIN_LAB_DOCKERD;
   try {
-    return await TestLab.up(name, subnet, { names: ["host"], dockerd: ["host"], settings });
+    return await TestLab.up(name, subnet, { names: ["host", ...others], dockerd: ["host"], settings });
   } finally {
     if (given === undefined) delete process.env.SKEIN_LAB_DOCKERD;
     else process.env.SKEIN_LAB_DOCKERD = given;
