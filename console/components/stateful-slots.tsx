@@ -1,6 +1,6 @@
 /** The table of stateful slots: the same rows as `skein service ls`. */
 import type { ComponentChildren } from "preact";
-import { otherCopyText, pinText, sourceText } from "../../src/swarm/volumes/slot-texts.ts";
+import { databaseText, otherCopyText, pinText, sourceText } from "../../src/swarm/volumes/slot-texts.ts";
 import type { SlotVolumeView, StatefulSlotView } from "../../src/swarm/volumes/slot-views.ts";
 import { bytes, count, list } from "../format.ts";
 import { nodeAt, serviceAt } from "../router.ts";
@@ -27,6 +27,7 @@ export function SlotTable({ slots, move }: SlotTableProps) {
           </td>
           <td>
             <span class="mono">{sourceText(volume)}</span>
+            {volume.database && <span class="why soft">database: {databaseText(volume)}</span>}
             {volume.otherCopies.map((copy) => (
               <span key={copy.nodeId} class="why warn">
                 {otherCopyText(copy)}
@@ -34,7 +35,7 @@ export function SlotTable({ slots, move }: SlotTableProps) {
             ))}
           </td>
           <td class="tight">{volume.node && <DataNode node={volume.node} />}</td>
-          <td class={`tight ${volume.kind === "anonymous" ? "warn" : pinTones[volume.pin]}`}>
+          <td class={`tight ${volume.kind === "anonymous" && volume.pin === "none" ? "warn" : pinTones[volume.pin]}`}>
             {pinText(slot, volume)}
           </td>
           <td>{volume.oldCopies.length > 0 && <OldCopyLink volume={volume} />}</td>

@@ -94,3 +94,6 @@ export function databaseOfProcess(name: string, args: readonly string[]): Databa
   );
   return found && !has(printsAndExits) ? found.server : undefined;
 }
+
+/** Whether a process of this name is a server with some arguments. */
+export const mayBeDatabase = (name: string): boolean => servers.some(({ processNames }) => processNames.includes(name));

@@ -98,7 +98,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein service pin": ["skein service pin shop_db"],
   "skein service unpin": ["skein service unpin shop_cache"],
   "skein service repin": ["skein service repin db.1 worker-1"],
-  "skein service release": ["skein service release db.1", "skein service release --hold db.1"],
+  "skein service release": ["skein service release db.1 backup.1", "skein service release --hold db.1"],
   "skein node": ["skein node drain worker-1"],
   "skein node drain": [
     "skein node drain worker-1",

@@ -4,8 +4,8 @@ import { call, type EngineAddress, engineRequest } from "../base/engine-client.t
 import { invalid } from "../base/errors.ts";
 import type { StatefulSlotList } from "../swarm/volumes/slot-views.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
-import { slotsText } from "./show/slots.ts";
 import { writeStderr, writeStdout } from "./output.ts";
+import { slotsText } from "./show/slots.ts";
 
 const pathOf = (service: string) => `/skein/v1/slots?${new URLSearchParams({ service })}`;
 
@@ -28,7 +28,7 @@ export async function withOldCopies(
 export function serviceListCommand(): Command {
   return new Command("ls")
     .argument("[service]")
-    .description("list the stateful slots with their volumes, nodes, pins and old copies")
+    .description("list the stateful slots with their volumes, nodes, pins, databases and old copies")
     .option("--json", "print JSON")
     .option(...hostOption)
     .option(...contextOption)

@@ -2,13 +2,11 @@
 import { Command, Option } from "commander";
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { invalid } from "../base/errors.ts";
-import type { ReleaseView } from "../diagnostics/inspect/types.ts";
-import { storageName } from "../swarm/volumes/storage.ts";
 import { repin } from "./current-copy.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
-import { print } from "./follow.ts";
 import { serviceListCommand } from "./service-list.ts";
 import { pinCommand } from "./service-pin.ts";
+import { releaseNamedSlots, type SlotReleaseFlags } from "./service-release.ts";
 import {
   cancelSlot,
   discardNestedOption,
@@ -93,22 +91,19 @@ export function serviceCommand(): Command {
     });
   command
     .command("release")
-    .argument(...slotArgument)
-    .description("let the pinned SERVICE.SLOT start on another node, without the data in its volumes")
+    .argument("<task...>", slotArgument[1])
+    .description("let each pinned SERVICE.SLOT start on another node, without the data in its volumes")
     .option("--hold", "keep it from starting until a job with skein.volume.access=replace has restored its volumes")
+    .option("-y, --yes", "do not ask for confirmation")
     .option(...hostOption)
     .option(...contextOption)
-    .action(async (task: string, options: EngineFlags & { hold?: boolean }) => {
-      const target = engineOf(options);
-      const { service, slot } = await resolveSlot(target, task);
-      const path = `/skein/v1/services/${encodeURIComponent(service)}/release?slot=${slot}${options.hold ? "&hold=1" : ""}`;
-      const { released } = (await call(target, { method: "POST", path })) as ReleaseView;
-      for (const pin of released) {
-        const state = pin.node === "" ? "was not restored" : `remains on ${pin.node}`;
-        print(`released ${pin.service}.${pin.slot}; ${storageName(pin.source)} ${state}`);
-      }
-      if (options.hold)
-        print(`${service}.${slot} starts when a job with skein.volume.access=replace has restored its volumes`);
+    .action(async (tasks: string[], flags: EngineFlags & SlotReleaseFlags) => {
+      const target = engineOf(flags);
+      await releaseNamedSlots(
+        target,
+        await Promise.all([...new Set(tasks)].map((task) => resolveSlot(target, task))),
+        flags,
+      );
     });
   return command;
 }

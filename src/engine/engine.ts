@@ -35,6 +35,7 @@ import { createImages } from "./images/images.ts";
 import { Forwarding } from "./logs/forward/forwarding.ts";
 import { RetainedLogs } from "./logs/retained-logs.ts";
 import { createNetworks } from "./networks/networks.ts";
+import { PinnedDisks } from "./pinned-disks.ts";
 import type { PluginDirectories } from "./plugins/discovery.ts";
 import { PluginHost } from "./plugins/host.ts";
 import { ContainerLocks } from "./store/container-locks.ts";
@@ -45,10 +46,10 @@ import { PruneExemptions } from "./store/prune-exemptions.ts";
 import { VolumeStore } from "./store/volumes.ts";
 import { localPathEvent } from "./swarm/blocked-paths.ts";
 import { checkManualStart } from "./swarm/manual-start.ts";
-import { standaloneTwins } from "./swarm/standalone-twins.ts";
 import { createTransfers } from "./swarm/volumes/local.ts";
 import { type ApiRange, createSystem } from "./system/system.ts";
 import type { Engine } from "./types.ts";
+import { Databases } from "./volumes/databases.ts";
 import { DeletionReports } from "./volumes/deletion-reports.ts";
 import { findVolumes, localDirectoryDisk } from "./volumes/directory-contents.ts";
 import { DirectoryRecords } from "./volumes/directory-records.ts";
@@ -134,6 +135,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     diskPressure: new DiskPressure([paths.root, join(paths.root, "containerd"), paths.volumes], clock, log, {
       reclaim: () => retainedLogs.reclaim(),
     }),
+    pinnedDisks: new PinnedDisks(clock),
     volumes,
     plugins,
     pruneExemptions: new PruneExemptions(join(paths.root, "prune-exemptions.json"), log),
@@ -157,15 +159,22 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
   plugins.start();
   runtime.sweep();
   await ctx.diskPressure.check();
-  const pinnedDirectories = new DirectoryRecords(localDirectoryDisk(ctx), clock, log);
+  const directoryDisk = localDirectoryDisk(ctx);
+  const pinnedDirectories = new DirectoryRecords(directoryDisk, clock, log);
+  const databases = new Databases(ctx, directoryDisk.identify);
   const deletionReports = new DeletionReports(localDeletionHost(ctx, pinnedDirectories), clock, log);
   return {
     context: ctx,
     runtime,
     network,
     containers: ctx.counters.timedContainers({
-      ...createContainers(ctx, (container) => checkManualStart(ctx, pinnedDirectories, container)),
-      standaloneTwins: (ref, check) => standaloneTwins(ctx, ctx.registry.get(ref).record, check),
+      ...createContainers(ctx, (container) =>
+        container.record.task
+          ? checkManualStart(ctx, pinnedDirectories, container)
+          : databases.refuseSecondServer(container),
+      ),
+      databases: async (ref) => databases.look(ctx.registry.get(ref)),
+      serversBeside: async (ref, starting) => databases.serversBeside(ctx.registry.get(ref), starting),
     }),
     images: ctx.counters.timedImages(createImages(ctx, () => pinnedByServices(ctx))),
     volumes: createVolumes(ctx, deletionReports),
@@ -186,8 +195,9 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     retainedLogs,
     pruneExemptions: ctx.pruneExemptions,
     pinnedDirectories,
+    pinnedDisks: ctx.pinnedDisks,
     deletionReports,
-    findVolumes: (names) => findVolumes(ctx, names),
+    findVolumes: (names) => findVolumes(ctx, names, (name) => pinnedDirectories.hadFiles(name)),
     history,
     get swarm() {
       return swarm?.node;
@@ -200,6 +210,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     async [Symbol.asyncDispose]() {
       stopNetworkEvents();
       pinnedDirectories[Symbol.dispose]();
+      ctx.pinnedDisks.watch([]);
       deletionReports.connect(undefined);
       ctx.diskPressure[Symbol.dispose]();
       for (const container of ctx.registry.all()) {

@@ -4,7 +4,7 @@
  * is a name, a full id or an unambiguous id prefix; an unknown one throws Docker's "No such …".
  */
 import type { Duplex, Readable, Writable } from "node:stream";
-import type { PinnedDirectory, PossibleTwin, StartCheck, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { PinnedDirectory, PossibleTwin, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Emitter } from "../base/async.ts";
 import type { Platform } from "../base/platform.ts";
 import type { EndpointRequest, NetworkController, NetworkSpec, TaskGeneration } from "../network/types.ts";
@@ -71,6 +71,7 @@ export interface Engine extends AsyncDisposable {
   /** Sets the volumes and images that pruning spares. */
   readonly pruneExemptions: { set(next: { volumes: string[]; images: string[] }): void };
   readonly pinnedDirectories: PinnedDirectories;
+  readonly pinnedDisks: { watch(directories: readonly PinnedDirectory[]): void };
   /** Reports to the managers the pinned volumes that users delete, while it has a sender. */
   readonly deletionReports: { connect(send: SendDeletedVolumes | undefined): void };
   /** Describes those of the named volumes that this host has. */
@@ -261,8 +262,6 @@ export interface Containers {
   check(request: ContainerCreate, options: ContainerCheck): Promise<string[]>;
   /** Lists the running tasks' anonymous volumes that hold files meant for another mount. */
   nestedVolumes(): Promise<NestedVolume[]>;
-  /** The standalone containers that run the program of a task's container, with a mount at a pinned directory's target. */
-  standaloneTwins(ref: string, check: StartCheck): Promise<PossibleTwin[]>;
   create(request: ContainerCreate): Promise<{ Id: string; Warnings: string[] }>;
   /**
    * `isChecked` skips the check of a pinned task's data. The swarm agent sets it, because it runs that check itself.
@@ -275,7 +274,11 @@ export interface Containers {
   pause(ref: string): Promise<void>;
   unpause(ref: string): Promise<void>;
   rename(ref: string, name: string): Promise<void>;
-  remove(ref: string, options: { force: boolean; volumes: boolean; link?: boolean }): Promise<void>;
+  /** `volumes` removes its anonymous volumes too, except `keptVolumes` and those that are pinned. */
+  remove(
+    ref: string,
+    options: { force: boolean; volumes: boolean; link?: boolean; keptVolumes?: readonly string[] },
+  ): Promise<void>;
   /** Throws synchronously for an unknown container. `exit` resolves when the condition is met. */
   wait(
     ref: string,
@@ -304,6 +307,10 @@ export interface Containers {
   state(ref: string): ContainerStatus;
   /** The container's volumes and bind mounts, including the volumes that its image declares. */
   mounts(ref: string): Promise<ContainerMount[]>;
+  /** Looks for database servers in the container now, and returns every mount on which it has been seen to run one. */
+  databases(ref: string): Promise<SeenDatabases>;
+  /** The other containers that run a server on a directory that this one mounts writable at the same path. */
+  serversBeside(ref: string, startingIds: readonly string[]): Promise<ServerBeside[]>;
 
   logs(
     ref: string,
@@ -391,6 +398,33 @@ export interface ContainerMount {
   readonly kind: "volume" | "bind" | "special" | "held";
   /** The volume has options or another driver. */
   readonly hasOptions?: boolean;
+  /** It binds a writable directory on a disk of this host: no network, cluster, FUSE or memory file system. */
+  readonly isLocal?: boolean;
+}
+
+export interface DatabaseMount {
+  readonly target: string;
+  /** As `databases.ts` names it. */
+  readonly server: string;
+  /** The name of an anonymous volume. */
+  readonly volume?: string;
+}
+
+export interface SeenDatabases {
+  readonly mounts: readonly DatabaseMount[];
+  /** The first that was seen. A cache has no mounts. */
+  readonly server?: string;
+  /** False while the container is so young that a server may be about to start, or to open its files. */
+  readonly isSettled: boolean;
+}
+
+/** Another container that runs a server on the directory that a container mounts at `target`. */
+export interface ServerBeside extends Pick<ContainerStatus, "id" | "name" | "labels"> {
+  readonly target: string;
+  /** The volume or path, as the container that asks names it. */
+  readonly source: string;
+  readonly server: string;
+  readonly isTask: boolean;
 }
 
 export interface Images {

@@ -12,6 +12,7 @@ import { systemClock } from "../base/time/clock.ts";
 import { retryOnError } from "../base/time/repeat.ts";
 import { mountWith, unmountAsync, withRootOf } from "../kernel/mounts/mount.ts";
 import {
+  cgroupProcesses,
   cgroupTrees,
   hasMixedControllers,
   liftCpuQuota,
@@ -389,6 +390,11 @@ class ContainerdRuntime implements Runtime {
   async pids(id: string): Promise<number[]> {
     const { processes } = await this.#call((call) => this.#containerd.tasks.listPids({ containerId: id }, call));
     return processes.map(({ pid }) => pid);
+  }
+
+  async cgroupPids(id: string): Promise<number[]> {
+    const spec = await this.#stored.findSpec(id);
+    return spec ? cgroupProcesses(cgroupOf(spec.linux.cgroupsPath)) : [];
   }
 
   async #call<T>(job: (call: ReturnType<Containerd["call"]>) => Promise<T>): Promise<T> {

@@ -666,6 +666,8 @@ export interface Runtime extends AsyncDisposable {
   update(id: string, resources: Resources, former?: Resources): Promise<void>;
   stats(id: string): Promise<ProcessStats>;
   pids(id: string): Promise<number[]>;
+  /** Like `pids`, but read from the cgroup, which is cheap enough to repeat. */
+  cgroupPids(id: string): Promise<number[]>;
   /** Removes task, container and writable layer. Unknown ids are no error. */
   remove(id: string): Promise<void>;
   /** All containers known to containerd, running or not: what to adopt or sweep at start. */

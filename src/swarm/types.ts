@@ -30,7 +30,13 @@ import type {
   SecretSpec,
   ServiceSpec,
 } from "#proto/docker/swarmkit/specs_pb.js";
-import type { EncryptionKey, MountStatus, NodeDescription, PortConfig } from "#proto/docker/swarmkit/types_pb.js";
+import type {
+  DatabaseStatus,
+  EncryptionKey,
+  MountStatus,
+  NodeDescription,
+  PortConfig,
+} from "#proto/docker/swarmkit/types_pb.js";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { InternalSecret } from "./store/internal-secrets.ts";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
@@ -102,8 +108,10 @@ export interface TaskController {
   update(task: Task): Promise<void>;
   /** Applies the task's network policy. Unlike the other methods it may be called during any step. */
   relabel?(task: Task): Promise<void>;
-  /** Checks a pinned task's files before each attempt to prepare or start it. Returns undefined if no check applies. */
-  checkStart?(): Promise<StartVerdict | undefined>;
+  /** Checks a task's files and their other writers before each attempt to prepare or start it. Undefined means no objection. */
+  checkStart?(call: "prepare" | "start"): Promise<StartVerdict | undefined>;
+  /** Sets the listener for what the node learns of the task's database servers, during any step. */
+  onDatabase?(report: (status: DatabaseStatus) => void): void;
   /** Creates the networks, volumes, image and container. */
   prepare(signal: AbortSignal): Promise<void>;
   /** For TaskStatus.mounts; undefined before there is a container. It may be called during any step. */

@@ -179,6 +179,7 @@ test("every route responds as described", async () => {
   await check("POST transfers/end", "", { ...earlier, outcome: "committed", role: "target", movedTo: "manager" });
   await check("POST old-copies/{id}/restore", "old-copies/earlier/restore?node=manager");
   await check("POST transfers/copies", "", { swarm: "other", identify: [{ name: "data" }], supersede: [] });
+  await check("POST slots/release", "slots/release", { slots: [{ service: "s_db", slot: 1 }], dryRun: true });
   await check("POST services/{id}/release", "services/s_db/release?slot=1");
   await check("POST services/{id}/pin", "services/s_db/pin");
   await check("POST services/{id}/unpin", "services/s_db/unpin");

@@ -3,14 +3,14 @@ import { type EngineAddress, formatAddress } from "../../base/engine-client.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { int, list, str, struct } from "../../base/go-json.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
+import type { CliHandler } from "../../base/stacks/endpoint.ts";
 import { isPlanCurrent, planStack, recordStack } from "../../base/stacks/plan.ts";
 import { loadStack, type RunningStack } from "../../base/stacks/running.ts";
-import type { CliHandler } from "../../base/stacks/endpoint.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import type { NamedVerdict } from "../../diagnostics/rows/types.ts";
 import { writeStderr, writeStdout } from "../output.ts";
-import { readVerdicts, type WaitFlags } from "../wait.ts";
 import { CommandLock, planAgain } from "../releases/command-lock.ts";
+import { readVerdicts, type WaitFlags } from "../wait.ts";
 import { applyDeploy } from "./apply.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
@@ -90,10 +90,10 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
   // The stack is read first, so that any change that the survey might see makes the plan outdated.
   const running = await loadStack(target, name);
   const swarm = await surveySwarm(target, loaded.project, findings, loaded.directory);
-  const { prunable, disabled } = await servicesNotEnabled(session, swarm);
+  const prunable = await prunableServices(session, swarm);
   const removed = flags.prune ? prunable : [];
   // A first translation without the images finds most problems before the slow steps.
-  const outline = translate(session, swarm, new Map(), disabled);
+  const outline = translate(session, swarm, new Map());
   findConflicts(outline, removed, flags.prune ? [] : prunable);
   checkVariables(loaded, outline);
   await checkOverridePorts(loaded, outline);
@@ -103,7 +103,7 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
   findings.throwProblems();
 
   await using images = new ProjectImages(target, clients, flags, outline);
-  const draft = translate(session, swarm, await images.choose(session.loaded), disabled);
+  const draft = translate(session, swarm, await images.choose(session.loaded));
   checkComposeRemains(draft);
   findings.throwProblems();
 
@@ -137,19 +137,11 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
   if (running.services.length === 0 && swarm.containers.length > 0) writeStdout(FIRST_DEPLOY_HINT);
 }
 
-function translate(
-  session: DeploySession,
-  swarm: SwarmSurvey,
-  images: Map<string, ServiceImage>,
-  disabledServices: readonly string[],
-) {
+function translate(session: DeploySession, swarm: SwarmSurvey, images: Map<string, ServiceImage>) {
   const { target, flags, loaded, findings, writtenPaths } = session;
   const isRemote = target.kind !== "unix" || swarm.lacksClientFiles === true;
   const paths = { isRemote, writtenPaths, ...chosenNodeDirectory(flags, isRemote) };
-  return translateProject(
-    { ...loaded, ...paths, swarm, images, disabledServices, fileAt: inspectClientFile },
-    findings,
-  );
+  return translateProject({ ...loaded, ...paths, swarm, images, fileAt: inspectClientFile }, findings);
 }
 
 /** Prints the stack file for `--print`. It neither builds nor pulls images, and works without a swarm. */
@@ -159,16 +151,15 @@ async function printTranslation(session: DeploySession): Promise<void> {
     findings.note("swarm", `${messageOf(error)}; this is the file for a first deploy, with a placeholder as its node`);
     return unknownSwarm;
   });
-  const { disabled } = await servicesNotEnabled(session, swarm);
   const images = new Map<string, ServiceImage>();
-  for (const { name, place, image, extension } of translate(session, swarm, images, disabled).services) {
+  for (const { name, place, image, extension } of translate(session, swarm, images).services) {
     const found = swarm === unknownSwarm ? undefined : await findManagerImage(target, image.reference);
     images.set(name, describeServiceImage(image.reference, image.isBuilt, found));
     if (!found) findings.note(place, "its image was not read, so the image's volumes and health check are left out");
     if (Object.keys(extension).length > 0)
       findings.note(place, `docker stack deploy would ignore its ${EXTENSION_KEY}`);
   }
-  const stack = translate(session, swarm, images, disabled);
+  const stack = translate(session, swarm, images);
   findings.throwProblems();
   for (const path of stack.inlineFiles.keys())
     findings.note(path, "only skein deploy writes this file, with the content that the project specifies");
@@ -176,24 +167,20 @@ async function printTranslation(session: DeploySession): Promise<void> {
   writeStdout(renderStackFile(stack));
 }
 
-/**
- * Divides the stack's services that this deploy does not include into those that `--prune` removes, and those whose
- * profile is not enabled. As in Compose, these still belong to the project.
- */
-async function servicesNotEnabled({ loaded, flags }: DeploySession, swarm: SwarmSurvey) {
+/** The stack's services that `--prune` removes. As in Compose, one whose profile is not enabled still belongs to the project. */
+async function prunableServices({ loaded, flags }: DeploySession, swarm: SwarmSurvey) {
   const { project } = loaded;
   const deployed = swarm.services.flatMap(({ Spec }) => (Spec.Labels[STACK_LABEL] === project.name ? Spec.Name : []));
   const except = (keys: readonly string[]) =>
     deployed.filter((name) => !keys.some((key) => swarmServiceName(project, key) === name));
   const notEnabled = except(Object.keys(project.services));
-  if (notEnabled.length === 0) return { prunable: [], disabled: [] };
+  if (notEnabled.length === 0) return [];
   const keys = await loaded.compose(["--profile=*", "config", "--services"]).catch((error) => {
     // An error in another profile must not stop a deploy that removes nothing.
     if (flags.prune) throw error;
     return undefined;
   });
-  const prunable = keys === undefined ? notEnabled : except(keys.split("\n"));
-  return { prunable, disabled: notEnabled.filter((name) => !prunable.includes(name)) };
+  return keys === undefined ? notEnabled : except(keys.split("\n"));
 }
 
 /** Plans the deploy, and plans it again if services that it replaces anyway gain defaults that they lack. */

@@ -162,6 +162,9 @@ export async function surveySwarm(
     ),
     imageVolumeHolders: listed.flatMap(({ name, isHolder }) => (isHolder ? name : [])),
     pinnedVolumes,
+    databases: slots.flatMap(({ service, volumes }) =>
+      volumes.flatMap(({ source, database }) => (database ? { service, source } : [])),
+    ),
     adoptedVolumes: new Map(records.map(({ Spec }) => [Spec.Name, Buffer.from(Spec.Data, "base64").toString()])),
     partlyMissingPaths: reports.flatMap(({ missingPaths }) => missingPaths),
     lacksClientFiles: target.kind === "unix" && directory !== undefined && (await lacksDirectory(target, directory)),

@@ -1,7 +1,7 @@
 /** Stateful slots as text, for `skein service ls` and `skein show service`. This file does no I/O. */
 import { shortId } from "../../base/id.ts";
 import { formatSize } from "../../base/size.ts";
-import { otherCopyText, pinText, sourceText } from "../../swarm/volumes/slot-texts.ts";
+import { databaseText, otherCopyText, pinText, sourceText } from "../../swarm/volumes/slot-texts.ts";
 import type { SlotVolumeView, StatefulSlotView } from "../../swarm/volumes/slot-views.ts";
 import { table } from "./table.ts";
 
@@ -19,6 +19,7 @@ function oldCopiesText({ oldCopies }: SlotVolumeView): string {
 
 /** Formats a table with a row for each volume, followed by notes on task errors and on other copies of the data. */
 export function slotsText(slots: readonly StatefulSlotView[]): string {
+  const hasDatabases = slots.some(({ volumes }) => volumes.some(({ database }) => database));
   const rows = slots.flatMap((slot) =>
     slot.volumes.map((volume) => [
       slot.name,
@@ -26,6 +27,7 @@ export function slotsText(slots: readonly StatefulSlotView[]): string {
       sourceText(volume),
       nodeText(volume),
       pinText(slot, volume),
+      ...(hasDatabases ? [databaseText(volume)] : []),
       oldCopiesText(volume),
     ]),
   );
@@ -36,7 +38,7 @@ export function slotsText(slots: readonly StatefulSlotView[]): string {
     ),
   ]);
   return (
-    table(["SLOT", "STATE", "VOLUME", "NODE", "PIN", "OLD COPIES"], rows) +
+    table(["SLOT", "STATE", "VOLUME", "NODE", "PIN", ...(hasDatabases ? ["DATABASE"] : []), "OLD COPIES"], rows) +
     (notes.length > 0 ? `\n${notes.join("")}` : "")
   );
 }

@@ -7,19 +7,19 @@ import { splitHostPort } from "../../base/net/host-port.ts";
 import { probePort } from "../../base/net/tcp-probe.ts";
 import { shown } from "../../base/text.ts";
 import { timeLimit } from "../../base/time/clock.ts";
-import type { LocalNode } from "../../swarm/types.ts";
+import { nestedVolumes, writtenAnonymousVolumes } from "../../engine/containers/files/nested-volumes.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { VERSION } from "../../engine/version.ts";
 import { oldCopyTotals } from "../../engine/volumes/transfer/old-copies.ts";
-import type { NodeFacts } from "./facts.ts";
-import { unsupportedPrograms } from "./program-support.ts";
-import { hostRequirements } from "./requirements.ts";
+import type { LocalNode } from "../../swarm/types.ts";
+import { diskSurvey, isNearlyFull } from "../health/disk-consumers.ts";
 import { problem } from "../health/findings.ts";
 import { hostProblems } from "../health/host-problems.ts";
-import { listenersOf } from "./listeners.ts";
 import type { HostProblem } from "../health/types.ts";
-import { nestedVolumes, writtenAnonymousVolumes } from "../../engine/containers/files/nested-volumes.ts";
-import { diskSurvey, isNearlyFull } from "../health/disk-consumers.ts";
+import type { NodeFacts } from "./facts.ts";
+import { listenersOf } from "./listeners.ts";
+import { unsupportedPrograms } from "./program-support.ts";
+import { hostRequirements } from "./requirements.ts";
 
 const DISK_TIMEOUT_MS = 5_000;
 const VERSION_TIMEOUT_MS = 5_000;
@@ -126,7 +126,7 @@ async function anonymousVolumeFacts(
 async function disksOf(ctx: EngineContext): Promise<NodeFacts["disks"]> {
   using limit = timeLimit(ctx.clock, DISK_TIMEOUT_MS);
   await orAbort(
-    ctx.diskPressure.check().then(() => diskSurvey(ctx, 0).done),
+    Promise.all([ctx.diskPressure.check().then(() => diskSurvey(ctx, 0).done), ctx.pinnedDisks.check()]),
     limit.signal,
   ).catch(() => {});
   const { disks, fullest } = ctx.diskPressure;

@@ -3,18 +3,18 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatHostPort } from "../../base/net/host-port.ts";
 import { count, shown } from "../../base/text.ts";
-import { canBePinned, stays, isPinTurnedOff } from "../../swarm/manager/deciding/data/pins/pinned.ts";
+import { canBePinned, isPinTurnedOff, stays } from "../../swarm/manager/deciding/data/pins/pinned.ts";
+import { missingCallers } from "../../swarm/policy/warnings.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import { storageName, storageOf } from "../../swarm/volumes/storage.ts";
 import { withComposeRemedy } from "../health/compose-remedies.ts";
-import { finding, type FindingSubject, aboutService } from "../health/findings.ts";
-import { nameOf } from "../../swarm/status/names.ts";
+import { aboutService, type FindingSubject, finding } from "../health/findings.ts";
 import type { Finding } from "../health/types.ts";
+import { type ServiceCounts, serviceCountsText } from "../rows/degraded.ts";
+import { nodesMeetingConstraints } from "../rows/service-waits.ts";
 import type { DoctorFacts, NodeFacts } from "./facts.ts";
 import { needsManager } from "./swarm-checks.ts";
 import type { CheckOutcome } from "./types.ts";
-import { missingCallers } from "../../swarm/policy/warnings.ts";
-import { type ServiceCounts, serviceCountsText } from "../rows/degraded.ts";
-import { nodesMeetingConstraints } from "../rows/service-waits.ts";
 
 export function checkServices({ swarm }: DoctorFacts, counts: ServiceCounts): CheckOutcome {
   if (!swarm) return needsManager;
@@ -80,7 +80,13 @@ function anonymousVolumeFindings({ checked, swarm }: Pick<DoctorFacts, "checked"
   const tasks = new Map(swarm?.tasks.map((task) => [task.id, task]));
   const pinnedIds = new Set(swarm?.services.filter(stays).map(({ id }) => id));
   const isPinned = (taskId: string) => pinnedIds.has(tasks.get(taskId)?.serviceId ?? "");
-  return checked.flatMap(({ subject: node, facts: { nestedVolumes = [], anonymousVolumes = [] } }) => {
+  // A pinned slot keeps the anonymous volume of a database.
+  const isLost = ({ taskId, volume }: { taskId: string; volume: string }) =>
+    !isPinned(taskId) ||
+    !tasks.get(taskId)?.status?.mounts?.database?.mounts.some((mount) => mount.anonymousVolume === volume);
+  return checked.flatMap(({ subject: node, facts }) => {
+    const nestedVolumes = facts.nestedVolumes?.filter(isLost) ?? [];
+    const anonymousVolumes = facts.anonymousVolumes?.filter(isLost) ?? [];
     const aboutTask = (taskId: string) => {
       const task = tasks.get(taskId);
       return task ? aboutService(task.serviceId, task.serviceAnnotations?.name ?? "") : node;

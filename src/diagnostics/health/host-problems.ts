@@ -1,16 +1,19 @@
 /** The problems that this host's components keep track of. Nothing here sends probes or waits for another host. */
+
+import { formatSize } from "../../base/size.ts";
 import { describeUnreadable } from "../../base/storage/unreadable-records.ts";
 import type { EngineContext } from "../../engine/context.ts";
+import type { DataDisk } from "../../engine/disk-pressure.ts";
 import { isInsideDockerRoot } from "../../engine/former-docker-root.ts";
+import type { PinnedDisk } from "../../engine/pinned-disks.ts";
 import type { GossipView } from "../../network/inspect/types.ts";
 import type { BridgeMismatch } from "../../network/types.ts";
 import { scanCdi } from "../../runtime/cdi/registry.ts";
 import type { LocalNode } from "../../swarm/types.ts";
+import { diskSurvey, isNearlyFull } from "./disk-consumers.ts";
 import { problem } from "./findings.ts";
 import { platformProblems } from "./platform-problems.ts";
 import type { HostProblem } from "./types.ts";
-import { formatSize } from "../../base/size.ts";
-import { diskSurvey } from "./disk-consumers.ts";
 
 export async function hostProblems(ctx: EngineContext): Promise<HostProblem[]> {
   const cdi = await scanCdi(ctx.defaults.cdiSpecDirs);
@@ -153,6 +156,22 @@ function settingProblems(ctx: EngineContext): HostProblem[] {
   ];
 }
 
+const LOW_INODES = 10_000;
+
+/** The file systems of the data root have a finding of their own. */
+export function pinnedDiskProblems(disks: readonly PinnedDisk[], ofDataRoot: readonly DataDisk[]): HostProblem[] {
+  const mebibytes = (bytes: number) => `${Math.floor(bytes / 2 ** 20)} MiB`;
+  return disks.flatMap((disk) => {
+    const { path, free, total, freeInodes, totalInodes } = disk;
+    if (ofDataRoot.some((own) => own.total === total && isNearlyFull(own))) return [];
+    const lacksInodes = freeInodes < Math.min(LOW_INODES, totalInodes * 0.1);
+    const left = isNearlyFull(disk)
+      ? `${mebibytes(free)} of ${mebibytes(total)}`
+      : lacksInodes && `${freeInodes} inodes`;
+    return left ? problem("pinned-disk-full", { what: `the disk of ${path} is nearly full: ${left} free` }) : [];
+  });
+}
+
 function storageProblems(ctx: EngineContext): HostProblem[] {
   const { root, formerRoot, dockerRoot } = ctx.paths;
   const outer = [formerRoot, dockerRoot].find((dir) => dir !== undefined && isInsideDockerRoot(root, dir));
@@ -164,6 +183,7 @@ function storageProblems(ctx: EngineContext): HostProblem[] {
     ...(ctx.diskPressure.problem
       ? [problem("disk-full", { what: ctx.diskPressure.problem, consumers: diskSurvey(ctx).text })]
       : []),
+    ...pinnedDiskProblems(ctx.pinnedDisks.disks, ctx.diskPressure.disks),
     ...[...unreadable, ...ctx.plugins.unread].map((what) => problem("record-unreadable", { what })),
     ...ctx.leftovers.list().map((what) => problem("removal-failed", { what })),
   ];

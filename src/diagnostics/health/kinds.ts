@@ -94,6 +94,11 @@ export const trackedKinds = {
   ),
   "path-mtu-unknown": kind("mtu", "info", ""),
   "disk-full": kind("disks", "warn", "Free up space on it, or enlarge the disk. {consumers}"),
+  "pinned-disk-full": kind(
+    "disks",
+    "warn",
+    "Free up space on it, or enlarge the disk. A pinned service keeps its files there.",
+  ),
   "data-root-nested": kind(
     "disks",
     "warn",
@@ -279,6 +284,11 @@ export const trackedKinds = {
     "volumes",
     "bad",
     "Check which node has the right data, and name it with `skein service repin {slot} NODE`. If no move or restore explains the claim, the node may be compromised.",
+  ),
+  "database-two-servers": kind(
+    "volumes",
+    "bad",
+    "Two servers corrupt a database. Remove one or scale it away now, give each its own volume, and check the data against a backup.",
   ),
   "volume-cloned": kind(
     "volumes",

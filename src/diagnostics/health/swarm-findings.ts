@@ -5,6 +5,7 @@ import { scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
 import { skippedNodes } from "../../swarm/manager/deciding/overlay/encryption.ts";
 import { nodesWithoutIpv6Warning } from "../../swarm/manager/deciding/overlay/overlay-support.ts";
 import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
+import { managersBelowSchema, SCHEMA_VERSION } from "../../swarm/specs/schema-version.ts";
 import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/status/conditions.ts";
 import { isDuplicateText } from "../../swarm/status/duplicates.ts";
 import { nameOf } from "../../swarm/status/names.ts";
@@ -13,11 +14,11 @@ import { nodeRow, type ServiceState, serviceState } from "../rows/rows.ts";
 import type { VolumeRecords } from "../rows/service-data.ts";
 import { withServiceCauses } from "./causes.ts";
 import { withComposeRemedy } from "./compose-remedies.ts";
+import { databaseFindings } from "./database-findings.ts";
 import { UNMEASURED } from "./disk-consumers.ts";
 import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
 import { serviceFinding } from "./service-findings.ts";
 import type { Finding } from "./types.ts";
-import { managersBelowSchema, SCHEMA_VERSION } from "../../swarm/specs/schema-version.ts";
 
 /** Counts the managers that have joined, and the reachable ones. `spare` is how many more may fail without a loss of quorum. */
 export function quorumOf(nodes: readonly Node[]) {
@@ -94,6 +95,7 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
         ),
       ),
     ...services.flatMap((service) => serviceFinding(service) ?? []).map((found) => withComposeRemedy(found, specs)),
+    ...databaseFindings(swarm),
     ...enforcementWarnings(swarm, swarm.services()).map((what) =>
       finding("policy-unenforced", theSwarm, { what, key: what }),
     ),

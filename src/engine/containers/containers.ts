@@ -45,7 +45,7 @@ import { streamStats, top } from "./stats.ts";
 export function createContainers(
   ctx: EngineContext,
   checkStart: ManualStartCheck,
-): Omit<Containers, "standaloneTwins"> {
+): Omit<Containers, "databases" | "serversBeside"> {
   const get = (ref: string) => linked(ctx, ref) ?? ctx.registry.get(ref);
   return {
     check: (request, options) => checkContainer(ctx, request, options),

@@ -11,9 +11,9 @@
  */
 
 import type { LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { StartCheck, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import type { MountStatus } from "#proto/docker/swarmkit/types_pb.js";
+import { type DatabaseStatus, type Mount, Mount_Type, type MountStatus } from "#proto/docker/swarmkit/types_pb.js";
 import { orAbort } from "../../base/async.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
@@ -60,6 +60,7 @@ import {
 } from "./readiness-drain.ts";
 import { secretFiles, secretOf } from "./secret-files.ts";
 import { checkPinnedFiles, requirePinnedFiles } from "./start-check.ts";
+import { type DatabaseHost, TaskDatabases } from "./task-databases.ts";
 import { type DevicePolicy, withDevices } from "./task-devices.ts";
 import { taskFailure } from "./task-failure.ts";
 import { type Verdict, verdict, watchFailingCheck } from "./task-health.ts";
@@ -76,7 +77,7 @@ import {
 } from "./task-mounts.ts";
 
 /** The parts of the engine that the controller uses. */
-export interface TaskHost extends TrafficHost {
+export interface TaskHost extends TrafficHost, DatabaseHost {
   readonly containers: Containers;
   readonly images: Images;
   readonly volumes: Pick<Volumes, "inspect">;
@@ -102,6 +103,7 @@ export class ContainerController implements TaskController {
   readonly #context: TemplateValue;
   readonly #name: string;
   readonly #closed = new AbortController();
+  readonly #databases: TaskDatabases;
   #task: Task;
   #containerId = "";
   /** The reason, if the controller itself is stopping the container. */
@@ -119,6 +121,7 @@ export class ContainerController implements TaskController {
     this.#context = context;
     this.#dependencies = dependencies;
     this.#name = taskContainerName(task);
+    this.#databases = new TaskDatabases(host, task);
   }
 
   async update(task: Task): Promise<void> {
@@ -131,19 +134,34 @@ export class ContainerController implements TaskController {
     if (state) await this.#host.containers.setPolicy(state.id, taskPolicy(task));
   }
 
-  async checkStart(): Promise<StartVerdict | undefined> {
-    const { startCheck } = this.#task;
+  async checkStart(call: "prepare" | "start"): Promise<StartVerdict | undefined> {
+    const { startCheck, writerCheck } = this.#task;
+    const container = (startCheck || writerCheck) && this.#find();
     // After a restart of the daemon, the container may be running already.
-    if (!startCheck || (this.#find()?.status ?? "created") !== "created") return undefined;
-    if (isAccessTask(this.#task)) {
-      await requireVolumes(this.#host.volumes, this.#task, this.#spec);
-      return requirePinnedFiles(this.#host.pinnedDirectories, startCheck);
-    }
-    const missing = await missingVolumes(this.#host.volumes, this.#task, this.#spec);
-    const container = startCheck.needsSingleWriter && this.#find();
-    const standalone = container ? await this.#host.containers.standaloneTwins(container.id, startCheck) : [];
-    const possibleTwins = [...startCheck.possibleTwins, ...standalone];
-    return checkPinnedFiles(this.#host.pinnedDirectories, { ...startCheck, possibleTwins }, missing);
+    if (container && container.status !== "created") return undefined;
+    const verdict = startCheck && (await this.#checkFiles(startCheck));
+    if (!container || (verdict && "hold" in verdict)) return verdict;
+    const hold = await this.#databases.obstacle(this.#task, container.id, call === "start");
+    return hold === undefined ? verdict : { hold };
+  }
+
+  async #checkFiles(check: StartCheck): Promise<StartVerdict | undefined> {
+    const { volumes, pinnedDirectories } = this.#host;
+    if (!isAccessTask(this.#task))
+      return checkPinnedFiles(pinnedDirectories, check, await missingVolumes(volumes, this.#task, this.#spec));
+    await requireVolumes(volumes, this.#task, this.#spec);
+    return requirePinnedFiles(pinnedDirectories, check);
+  }
+
+  onDatabase(report: (status: DatabaseStatus) => void): void {
+    this.#databases.onChange(report);
+  }
+
+  #watchDatabases(id: string): void {
+    const { mounts } = this.#task.status ?? {};
+    const isData = ({ type, source, readonly }: Mount) =>
+      !readonly && type !== Mount_Type.TMPFS && !mounts?.specialFiles.includes(source);
+    this.#databases.watch(id, !mounts || mounts.imageVolumes.length > 0 || this.#spec.mounts.some(isData));
   }
 
   #noteWrittenFiles(): void {
@@ -200,7 +218,9 @@ export class ContainerController implements TaskController {
 
   async mounts(): Promise<MountStatus | undefined> {
     const state = this.#find();
-    return state && mountStatus(this.#task, this.#spec, await this.#host.containers.mounts(state.id));
+    if (!state) return undefined;
+    const mounts = await this.#host.containers.mounts(state.id);
+    return { ...mountStatus(this.#task, this.#spec, mounts), database: this.#databases.status };
   }
 
   async start(
@@ -220,8 +240,11 @@ export class ContainerController implements TaskController {
         await containers.start(before.id, { isChecked: true });
       } catch (error) {
         throw new TaskFailed(`starting container failed: ${messageOf(error)}`, this.#state()?.exitCode || undefined);
+      } finally {
+        this.#databases.endStart();
       }
     }
+    this.#watchDatabases(before.id);
     do {
       await this.#healthy(signal, report);
       const starting = { id: before.id, isRunning: () => this.isRunning(), awaitedPorts, report };
@@ -321,6 +344,7 @@ export class ContainerController implements TaskController {
     const { containers, log } = this.#host;
     const state = this.#state();
     if (!state) throw new TaskFailed(`No such container: ${this.#name}`);
+    this.#watchDatabases(state.id);
     const done = new AbortController();
     const own = AbortSignal.any([signal, done.signal, this.#closed.signal]);
     if (this.isRunning()) setEnding(state.health === "unhealthy");
@@ -335,6 +359,7 @@ export class ContainerController implements TaskController {
       }
       const { StatusCode: code, Error: failure } = await orAbort(exit, signal);
       this.#noteWrittenFiles();
+      await this.#databases.finish();
       // Let the shutdown of an unhealthy container finish, so that its reason is reported.
       if (this.#cause) await healthWatch;
       done.abort();
@@ -365,8 +390,10 @@ export class ContainerController implements TaskController {
   }
 
   async shutdown(signal: AbortSignal): Promise<void> {
+    await orAbort(this.#databases.look(), signal);
     do await this.#stop(signal);
     while (await this.#wasRestarted(signal));
+    await orAbort(this.#databases.finish(), signal);
     this.#noteWrittenFiles();
     // Wait for plugins to unmount, because the replacement may mount the volume on another node once this task ends.
     const state = this.#find();
@@ -406,7 +433,7 @@ export class ContainerController implements TaskController {
     await this.shutdown(signal);
     this.#state();
     try {
-      await this.#host.containers.remove(state.id, { force: true, volumes });
+      await this.#host.containers.remove(state.id, { force: true, volumes, keptVolumes: this.#databases.keptVolumes });
     } catch (error) {
       if (!isCode(error, "notFound")) throw error;
     }
@@ -414,6 +441,7 @@ export class ContainerController implements TaskController {
 
   async close(): Promise<void> {
     this.#closed.abort(new Error("the task's controller is closed"));
+    this.#databases[Symbol.dispose]();
   }
 
   isRunning(): boolean {

@@ -27,6 +27,7 @@ import { VERSION } from "../version.ts";
 import { localBlockedPaths } from "./blocked-paths.ts";
 import { checkMounts } from "./container.ts";
 import { ContainerController } from "./controller.ts";
+import { DatabaseWatch } from "./database-watch.ts";
 import { describeHost } from "./describe.ts";
 import { heldNetworks } from "./held-networks.ts";
 import { SwarmImages } from "./images/swarm-images.ts";
@@ -69,6 +70,7 @@ export class HostExecutor implements Executor {
   readonly removedTaskLogs: RemovedTaskLogs;
   readonly #options: ExecutorOptions;
   readonly #volumeRelay: VolumeRelay;
+  readonly #databaseWatch: DatabaseWatch;
   /** Ensures that cluster networking starts once, whichever message from the managers arrives first. */
   readonly #mutex = new Mutex();
   #cluster: ClusterNetworking | undefined;
@@ -81,6 +83,7 @@ export class HostExecutor implements Executor {
     this.#options = options;
     this.images = new SwarmImages(options.engine, options.clock, options.log);
     this.removedTaskLogs = removedTaskLogs(options.engine.retainedLogs);
+    this.#databaseWatch = new DatabaseWatch(options.clock);
     this.#volumeRelay = new VolumeRelay(() => options.engine.swarm, options.clock);
   }
 
@@ -163,6 +166,7 @@ export class HostExecutor implements Executor {
 
   setPinnedResources({ volumes, images, directories, services }: PinnedResources): void {
     this.#options.engine.pinnedDirectories.watch(directories, services);
+    this.#options.engine.pinnedDisks.watch(directories);
     this.#options.engine.pruneExemptions.set({ volumes, images: [...new Set(images.flatMap(localNamesOf))] });
   }
 
@@ -218,6 +222,7 @@ export class HostExecutor implements Executor {
       this.#managers = [];
       this.#options.networks.clear();
       this.#options.engine.pinnedDirectories.watch([]);
+      this.#options.engine.pinnedDisks.watch([]);
       await this.keepOnly(new Set());
       this.removedTaskLogs.removeServices(this.removedTaskLogs.services());
       if (this.#cluster) {
@@ -267,7 +272,8 @@ export class HostExecutor implements Executor {
   /** Why a task that is not assigned to this node could not start here. Throws if its image cannot be fetched. */
   async checkTask(task: Task, options: TaskCheck, signal: AbortSignal): Promise<string[]> {
     try {
-      return await (await this.controller(task, blankDependencies)).check(options, signal);
+      const controller = await this.controller(task, blankDependencies);
+      return await controller.check(options, signal).finally(() => controller.close());
     } catch (error) {
       if (error instanceof TaskRejected) return [error.message];
       throw error;
@@ -289,6 +295,7 @@ export class HostExecutor implements Executor {
         volumes: engine.volumes,
         transfers: engine.transfers,
         pinnedDirectories: engine.pinnedDirectories,
+        databaseWatch: this.#databaseWatch,
         peerImages: this.images,
         defaults: engine.defaults,
         devices: { allowed: engine.defaults.allowedDevices, resources: this.#options.genericResources },

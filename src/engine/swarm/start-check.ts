@@ -1,7 +1,6 @@
 /**
- * The check before a pinned task starts: are these the files that its slot last used, and does a twin write to them?
- * The managers keep other services away, because only they know of one that is about to restart. The node checks
- * standalone containers, and whether two names are one directory.
+ * The check before a pinned task starts: are these the files that its slot last used, and, for a leader of 0.7,
+ * does another service write to them under another name?
  */
 import type { PinnedDirectory, StartCheck } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf } from "../../base/errors.ts";

@@ -18,11 +18,12 @@ const declaredSource = ({ spec }: Task, index: number): string =>
 
 export function mountStatus(task: Task, spec: ContainerSpec, mounts: readonly ContainerMount[]): MountStatus {
   const status = create(MountStatusSchema);
-  for (const { kind, target, hasOptions } of mounts) {
+  for (const { kind, target, hasOptions, isLocal } of mounts) {
     const index = spec.mounts.findIndex((mount) => posix.resolve("/", mount.target) === target);
     if (kind === "volume" && index < 0) status.imageVolumes.push(target);
     if (kind === "held") status.heldImageVolumes.push(target);
     if (kind === "special" && index >= 0) status.specialFiles.push(declaredSource(task, index));
+    if (isLocal && index >= 0) status.localDirectories.push(declaredSource(task, index));
     if (hasOptions && declaredSource(task, index) !== "") status.volumesWithOptions.push(declaredSource(task, index));
   }
   return status;

@@ -1,5 +1,5 @@
 /** Looks at the files of a volume or a bind mount, without mounting or changing anything. */
-import type { BigIntStats } from "node:fs";
+import { type BigIntStats, existsSync } from "node:fs";
 import { realpath, stat, statfs } from "node:fs/promises";
 import { join, relative } from "node:path";
 import type { PinnedDirectory } from "#proto/docker/swarmkit/objects_pb.js";
@@ -194,7 +194,11 @@ async function findInPlugins({ clock, plugins }: SearchHost, names: readonly str
 }
 
 /** Describes those of the named volumes that this node has. */
-export async function findVolumes(host: SearchHost, names: readonly string[]): Promise<FoundVolume[]> {
+export async function findVolumes(
+  host: SearchHost,
+  names: readonly string[],
+  hadFiles: (name: string) => boolean,
+): Promise<FoundVolume[]> {
   const found = await findInPlugins(
     host,
     names.filter((name) => !host.volumes.findOnDisk(name)),
@@ -205,7 +209,10 @@ export async function findVolumes(host: SearchHost, names: readonly string[]): P
     if (!volume) continue;
     const { dataId = "", generation = 0 } = volume.identity ?? {};
     const files = await measureVolume(host, volume, deadline);
-    found.push({ name, dataId, generation, hasOptions: hasOptionsOrPlugin(volume), files });
+    const hasOptions = hasOptionsOrPlugin(volume);
+    // The files of any other volume may be out of sight.
+    const isPlain = !hasOptions && !volume.sealed && volume.unread === undefined && existsSync(volume.path);
+    found.push({ name, dataId, generation, hasOptions, files, neverHadFiles: isPlain && !files && !hadFiles(name) });
   }
   return found;
 }

@@ -203,6 +203,10 @@ export class DirectoryRecords implements PinnedDirectories, Disposable {
     return this.#services.find((service) => service.id === id);
   }
 
+  hadFiles(source: string): boolean {
+    return hadFiles(this.#records.get(source));
+  }
+
   recordedDirectory(source: string): PinnedDirectory | undefined {
     const record = this.#records.get(source);
     if (!record) return undefined;

@@ -6,7 +6,13 @@ import { isDeepStrictEqual } from "node:util";
 import { create, equals, toBinary } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { MountStatusSchema, TaskState, type TaskStatus, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import {
+  type DatabaseStatus,
+  MountStatusSchema,
+  TaskState,
+  type TaskStatus,
+  TaskStatusSchema,
+} from "#proto/docker/swarmkit/types_pb.js";
 import { orAbort } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -56,6 +62,7 @@ export class TaskRunner {
     this.#options = options;
     this.controller = options.controller;
     this.#task = options.task;
+    this.controller.onDatabase?.((database) => this.#setDatabase(database));
     this.#loop = this.#run();
     void this.#relabel();
     void this.#completeStatus();
@@ -280,9 +287,10 @@ export class TaskRunner {
         : this.controller[step.call](signal, (ending) => this.#setEnding(ending)));
       if (step.call === "prepare") {
         await orAbort(this.#inspectMounts(), signal);
-        // A standalone twin is found only once the container exists. The task must wait before STARTING, or its
-        // replacement would not count as a first start.
-        const hold = this.#task.startCheck?.isFirstStart ? await this.#checkStart(step.call, signal) : undefined;
+        // Another server is found only once the container exists. The task must wait before STARTING, or it would count
+        // as having run beside that server.
+        const { writerCheck, startCheck } = this.#task;
+        const hold = writerCheck || startCheck?.isFirstStart ? await this.#checkStart(step.call, signal) : undefined;
         if (hold !== undefined) return { kind: "held", error: hold };
       }
       return { kind: result === "completed" ? result : "done" };
@@ -303,6 +311,13 @@ export class TaskRunner {
     this.#options.report(this.#task);
   }
 
+  #setDatabase(database: DatabaseStatus): void {
+    const before = status(this.#task);
+    if (!before.mounts || this.#closing.signal.aborted) return;
+    this.#task = { ...this.#task, status: { ...before, mounts: { ...before.mounts, database } } };
+    this.#options.report(this.#task);
+  }
+
   #setEnding(ending: boolean): void {
     const before = status(this.#task);
     if (before.state !== TaskState.RUNNING || before.ending === ending) return;
@@ -315,7 +330,7 @@ export class TaskRunner {
    * reported immediately, because the step that follows may take minutes.
    */
   async #checkStart(call: "prepare" | "start", signal: AbortSignal): Promise<string | undefined> {
-    const verdict = this.controller.checkStart && (await orAbort(this.controller.checkStart(), signal));
+    const verdict = this.controller.checkStart && (await orAbort(this.controller.checkStart(call), signal));
     if (verdict && "hold" in verdict) return verdict.hold;
     const before = status(this.#task);
     const accepted = call === "start" ? verdict : undefined;

@@ -68,6 +68,7 @@ export function createSimEngine({
     plugins: { volumeDrivers: () => (hasPlugin(machine.name) ? [PLUGIN] : []), onVolumeDriversChange: () => () => {} },
     pruneExemptions: { set: (next: object) => Object.assign(machine.pruneExemptions, next) },
     pinnedDirectories,
+    pinnedDisks: { watch() {} },
     deletionReports,
     retainedLogs: { services: () => [], async removeServices() {} },
     findVolumes: async (names: string[]) => {
@@ -94,7 +95,8 @@ function containersOf(machine: SimMachine, clock: Clock, events: Emitter<EngineE
   const timeOf = (ms: number | undefined) => (ms === undefined ? "0001-01-01T00:00:00Z" : new Date(ms).toISOString());
   return {
     check: async (request) => machine.check(request),
-    standaloneTwins: async () => [],
+    databases: async () => ({ mounts: [], isSettled: false }),
+    serversBeside: async () => [],
     nestedVolumes: async () =>
       machine.running.flatMap(({ taskId, mounts }) => {
         const nested = mounts.find(({ target }) => target === NESTED_PATH);

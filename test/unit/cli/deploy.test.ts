@@ -43,12 +43,11 @@ interface Circumstances {
   readonly isRemote?: boolean;
   readonly imageVolumes?: string[];
   readonly leftOver?: string[];
-  readonly disabledServices?: string[];
 }
 
 function translate(
   services: object,
-  { swarm, top, ignore, isRemote = false, imageVolumes = [], leftOver = [], disabledServices = [] }: Circumstances = {},
+  { swarm, top, ignore, isRemote = false, imageVolumes = [], leftOver = [] }: Circumstances = {},
 ) {
   const findings = new DeployFindings(ignore);
   const volumes = { data: { name: "shop_data" }, logs: { name: "shop_logs" } };
@@ -59,7 +58,6 @@ function translate(
     directory: "/shop",
     variables: {},
     isRemote,
-    disabledServices,
     swarm: { ...unknownSwarm, nodeId: HERE, nodes, ...swarm },
     images: new Map(Object.keys(services).map((name) => [name, image])),
     fileAt: (path: string) => files.get(path),
@@ -412,7 +410,7 @@ const withOptions = {
   volumes: { data: { name: "shop_data", driver_opts: { o: "size=1g" } }, logs: { name: "shop_logs" } },
 };
 
-test("services that share plain volumes declare each other, and get no constraint", () => {
+test("services that share plain volumes get no constraint", () => {
   const app = { volumes: [volume("data")] };
   const swarm = { volumeNodes: new Map([["shop_data", [THERE]]]) };
   const site = {
@@ -424,10 +422,10 @@ test("services that share plain volumes declare each other, and get no constrain
     backup: { ...app, deploy: { labels: { "skein.volume.access": "live" } } },
   };
   assert.deepEqual(ties(site, { swarm }), [
-    `${SHARED} skein.volume.peers=both,reader,shop/shop_twin`,
-    `${SHARED} skein.volume.peers=both,reader,web`,
-    "skein.volume.peers=reader,shop/shop_twin,web node.role==worker",
-    `${SHARED} skein.volume.peers=both,shop/shop_twin,web`,
+    SHARED,
+    SHARED,
+    "node.role==worker",
+    SHARED,
     SHARED,
     "skein.volume.access=live",
   ]);
@@ -438,25 +436,6 @@ test("services that share plain volumes declare each other, and get no constrain
   const apart = { volumeNodes: new Map([...swarm.volumeNodes, ["shop_logs", [HERE]]]) };
   const chain = { app, both: { volumes: [volume("data"), volume("logs")] } };
   assert.match(translate(chain, { swarm: apart }).problems, /data on there, here; .*skein service move/);
-});
-
-test("a written path makes peers, and a socket or a path that is only read does not", () => {
-  const peers = (first: object, second: object) =>
-    translate({ app: { volumes: [first] }, other: { volumes: [second] } }).services.app.deploy.labels[
-      "skein.volume.peers"
-    ];
-  assert.equal(peers(bind("/srv"), bind("/srv", false)), "other");
-  assert.equal(peers(bind("/srv"), bind("/srv")), undefined);
-  for (const path of ["/run/docker.sock", "/dev/null"])
-    assert.equal(peers(bind(path, false), bind(path, false)), undefined);
-});
-
-test("a deployed service of another profile stays a peer, and one that has left the file is none", () => {
-  const TaskTemplate = { ContainerSpec: { Mounts: [{ Type: "volume", Source: "shop_data" }] } };
-  const deployed = running({}, { Name: "shop_tool", TaskTemplate });
-  const file = { app: { volumes: [volume("data")] } };
-  assert.deepEqual(ties(file, { ...deployed, disabledServices: ["shop_tool"] }), [`${SHARED} skein.volume.peers=tool`]);
-  assert.deepEqual(ties(file, deployed), [SHARED]);
 });
 
 test("storage that pins cannot follow still ties its users to a node", () => {
@@ -496,7 +475,7 @@ test("earlier constraints and labels are dropped, and replicas that are spread d
   assert.deepEqual([ties(cluster, spread), translate(cluster, spread).notes], [["skein.replica.volumes=separate"], ""]);
 });
 
-test("until all managers are upgraded, a project with volumes or shared paths is refused", () => {
+test("until all managers are upgraded, a project with volumes is refused", () => {
   const traits = { labels: {}, engineLabels: {}, platform: { os: "linux", architecture: "x86_64" } };
   const withRole = (role: string) =>
     nodes.map((node) => ({ ...node, isOutdated: node.id === THERE, traits: { ...traits, role } }));
@@ -506,7 +485,6 @@ test("until all managers are upgraded, a project with volumes or shared paths is
   for (const [services, imageVolumes] of [
     [{ app }, []],
     [{ app: {} }, ["/data"]],
-    [{ writer, other: writer }, []],
   ] as const)
     assert.match(translate(services, { swarm, imageVolumes: [...imageVolumes] }).problems, /upgrade Skein on there,/);
   assert.match(translate({ app }, { swarm: { ...swarm, nodes: withRole("worker") } }).problems, /still migrating/);
@@ -644,7 +622,7 @@ test("separate copies of a volume are named, with a remedy that is not a move", 
   assert.doesNotMatch(problems, /service move/);
 });
 
-test("a renamed service is not deployed beside its former self, whatever its image", () => {
+test("a renamed database is not deployed beside its former self, whatever its image", () => {
   const Mount = { Type: "volume", Source: "shop_data", Target: "/data/" };
   const deployed = (Name: string, Replicas = 1, mount: object = {}) => {
     const TaskTemplate = { ContainerSpec: { Image: Name, Mounts: [{ ...Mount, ...mount }] } };
@@ -652,8 +630,9 @@ test("a renamed service is not deployed beside its former self, whatever its ima
     return deployedService({ Spec: { Name, Labels, Mode: { Replicated: { Replicas } }, TaskTemplate } }, "");
   };
   const old = deployed("shop_db");
-  const problems = (services: SwarmSurvey["services"], pg: object = {}, leftOver = ["shop_db"]) =>
-    translate({ pg: { volumes: [volume("data")], ...pg } }, { swarm: { services }, leftOver }).problems;
+  const known = ["shop_data", "/srv"].map((source) => ({ service: "shop_db", source }));
+  const problems = (services: SwarmSurvey["services"], pg: object = {}, leftOver = ["shop_db"], databases = known) =>
+    translate({ pg: { volumes: [volume("data")], ...pg } }, { swarm: { services, databases }, leftOver }).problems;
   const refusal = /^services\.pg: shop_db has left the file, but still writes to .*--prune/;
   assert.match(problems([old]), refusal);
   assert.match(problems([old, deployed("shop_pg", 0)]), refusal);
@@ -662,6 +641,7 @@ test("a renamed service is not deployed beside its former self, whatever its ima
   assert.match(problems([bound], { volumes: [bind("/srv", false)] }), refusal);
 
   assert.equal(problems([old], {}, []), "");
+  assert.equal(problems([old], {}, ["shop_db"], []), "", "a renamed worker shares the volume");
   assert.equal(problems([old, deployed("shop_pg")]), "");
   assert.equal(problems([deployed("shop_db", 0)]), "");
   for (const mount of [{ ReadOnly: true }, { Target: "/backup" }, { VolumeOptions: { Subpath: "part" } }])

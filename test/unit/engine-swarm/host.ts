@@ -8,11 +8,14 @@ import { Emitter } from "../../../src/base/async.ts";
 import { conflict, notFound, SkeinError } from "../../../src/base/errors.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { ContainerController, type TaskHost } from "../../../src/engine/swarm/controller.ts";
+import { DatabaseWatch } from "../../../src/engine/swarm/database-watch.ts";
 import type {
   ContainerCreate,
   ContainerMount,
   ContainerStatus,
   EngineEvent,
+  SeenDatabases,
+  ServerBeside,
   TaskAttachment,
 } from "../../../src/engine/types.ts";
 import type { PublishedPort } from "../../../src/network/types.ts";
@@ -70,6 +73,10 @@ export class FakeHost {
     this.event(state.id, `health_status: ${health}`);
   }
 
+  readonly keptVolumes: string[] = [];
+  databases = (_id: string): SeenDatabases => ({ mounts: [], isSettled: false });
+  serversBeside = (_id: string, _starting: string[]): ServerBeside[] => [];
+
   /** Whether its programs listen on the published ports, and the number of busy connections. */
   listening = true;
   busy = 0;
@@ -105,6 +112,7 @@ export class FakeHost {
       inspect: async (name) => (this.volumes.has(name) ? {} : Promise.reject(notFound(`get ${name}: no such volume`))),
     },
     transfers: { stagingPath: (id, volume) => `/staging/${id}/${volume}`, isSuperseded: () => false },
+    databaseWatch: new DatabaseWatch(this.clock),
     defaults: { stopTimeout: 10 },
     devices: { allowed: [], resources: [] },
     pinnedDirectories: {
@@ -159,13 +167,16 @@ export class FakeHost {
         if (state.status !== "running") throw new SkeinError("notModified", "already stopped");
         this.exit(state.id, this.stopCode);
       },
-      remove: async (ref: string) => {
+      remove: async (ref: string, { keptVolumes = [] }: { keptVolumes?: string[] }) => {
         const state = this.find(ref);
+        this.keptVolumes.push(...keptVolumes);
         this.calls.push("remove");
         this.containers.delete(state.id);
       },
       state: (ref: string) => ({ ...this.find(ref) }),
       mounts: async () => this.mounts,
+      databases: async (ref: string) => this.databases(ref),
+      serversBeside: async (ref: string, starting: string[]) => this.serversBeside(ref, starting),
       setPolicy: async () => {},
       setActivity: async (_ref: string, activity: string) => {
         this.calls.push(activity);

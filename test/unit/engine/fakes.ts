@@ -4,12 +4,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { Emitter } from "../../../src/base/async.ts";
-import { notFound, notImplemented, SkeinError } from "../../../src/base/errors.ts";
 import { Histogram } from "../../../src/base/collections/histogram.ts";
+import { notFound, notImplemented, SkeinError } from "../../../src/base/errors.ts";
 import { hexId } from "../../../src/base/id.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Buildkit } from "../../../src/builder/buildkit/buildkit.ts";
 import type { Builder } from "../../../src/builder/types.ts";
+import { createDiagnostics, type Diagnostics } from "../../../src/diagnostics/diagnostics.ts";
 import { createEngine } from "../../../src/engine/engine.ts";
 import { containerConfig, hostConfig, networkingConfig } from "../../../src/engine/request-schemas.ts";
 import type { ContainerCreate } from "../../../src/engine/types.ts";
@@ -23,9 +24,8 @@ import type {
   Runtime,
   StartedProcess,
 } from "../../../src/runtime/types.ts";
-import { VirtualClock } from "../../support/virtual-clock.ts";
 import { flushAtOnce } from "../../support/disks.ts";
-import { createDiagnostics, type Diagnostics } from "../../../src/diagnostics/diagnostics.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 export class FakeProcess implements StartedProcess {
   static nextPid = 1000;
@@ -187,6 +187,7 @@ export class FakeRuntime implements Runtime {
     throw new Error("no stats");
   };
   pids = async () => [];
+  cgroupPids = async () => [];
   async remove(id: string): Promise<void> {
     this.removed.push(id);
     this.specs.delete(id);

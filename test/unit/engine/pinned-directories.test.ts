@@ -64,6 +64,19 @@ for (const layout of ["bind mount", "volume with a device", "volume"]) {
   });
 }
 
+test("an empty volume never had files, unless its record has seen some", async () => {
+  await using host = await testHost({}, ON_DISK);
+  const path = await createVolume(host);
+  const neverHadFiles = async () => (await host.engine.findVolumes(["data"]))[0]?.neverHadFiles;
+  await start(host, { source: "data" });
+  assert.equal(await neverHadFiles(), true);
+  put(join(path, "rows"));
+  assert.equal(await neverHadFiles(), false);
+  await start(host, { source: "data" });
+  rmSync(join(path, "rows"));
+  assert.equal(await neverHadFiles(), false);
+});
+
 test("an image's files do not count until they change", async () => {
   await using host = await testHost({}, ON_DISK);
   const { volumes } = host.engine.context;
@@ -239,31 +252,3 @@ test("docker start fails while a job needs the volume's users stopped", async ()
   await containers.remove("backup", { force: true, volumes: false });
   await containers.start("db.1.a");
 });
-
-const dataMount = { Type: "volume", Source: "data", Target: "/data", VolumeOptions: { NoCopy: true } };
-for (const [title, expected, { config = {}, mount = {}, isFirstStart = true }] of [
-  ["a twin holds a first start", /^waiting for container old, .*'docker stop old'.*--multiple-writers/, {}],
-  ["a later start warns", /^started beside container old/, { isFirstStart: false }],
-  ["another environment warns", /^started beside container old/, { config: { Env: ["A=1"] } }],
-  ["another command is no twin", /^$/, { config: { Cmd: ["pg_dump"] } }],
-  ["a reader is no twin", /^$/, { mount: { ReadOnly: true } }],
-  ["another volume is no twin", /^$/, { mount: { Source: "other" } }],
-  ["the label allows a twin", /^$/, { config: { Labels: { "skein.placement.writers": "multiple" } } }],
-] satisfies [string, RegExp, { config?: object; mount?: object; isFirstStart?: boolean }][]) {
-  test(`standalone containers: ${title}`, async () => {
-    await using host = await testHost({}, ON_DISK);
-    const { containers, pinnedDirectories } = host.engine;
-    await containers.create(request({ name: "old", config, host: { Mounts: [{ ...dataMount, ...mount }] } }));
-    await createTaskContainer(host, "db.1.a", [dataMount]);
-    const check = create(StartCheckSchema, { directories: [{ source: "data" }], isFirstStart });
-    const message = async () => {
-      const possibleTwins = await containers.standaloneTwins("db.1.a", check);
-      const verdict = await checkPinnedFiles(pinnedDirectories, { ...check, possibleTwins }, []);
-      return "hold" in verdict ? verdict.hold : verdict.warning;
-    };
-    await containers.start("old");
-    assert.match(await message(), expected);
-    await containers.kill("old");
-    assert.equal(await message(), "");
-  });
-}

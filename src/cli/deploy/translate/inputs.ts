@@ -118,6 +118,8 @@ export interface SwarmSurvey {
   readonly imageVolumeHolders?: readonly string[];
   /** The volumes with a pin, also of removed services. Absent until the managers pin volumes by default. */
   readonly pinnedVolumes?: readonly string[] | undefined;
+  /** The volumes and paths in which services keep a database. */
+  readonly databases?: readonly { readonly service: string; readonly source: string }[];
   /** The anonymous volumes that earlier deploys took over from Compose, keyed by the name of the recording config. */
   readonly adoptedVolumes: ReadonlyMap<string, string>;
   /** The mounted paths that nodes usually have, such as `/etc/timezone`, but that one of them lacks. */
@@ -169,8 +171,6 @@ export interface TranslationInputs {
   readonly swarm: SwarmSurvey;
   /** The images, keyed by the services' names in the Compose file. */
   readonly images: ReadonlyMap<string, ServiceImage>;
-  /** The file's deployed services whose profiles this deploy does not enable. */
-  readonly disabledServices?: readonly string[];
   /** The deployed services whose tasks this deploy replaces even without new defaults. */
   readonly replacedAnyway?: ReadonlySet<string>;
   readonly fileAt: (path: string) => ClientFile | undefined;

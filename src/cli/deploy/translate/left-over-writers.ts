@@ -1,6 +1,6 @@
 /**
- * Refuses to start a pinned service on the mount of one that has left the file but still runs, as after a rename. The
- * managers recognize a renamed service only by its program, and a built image is named after its service.
+ * Refuses to start a service on the database of one that has left the file but still runs, as after a rename. The managers
+ * would make it wait, and the deploy with it.
  */
 import { posix } from "node:path";
 import { int, optional, struct } from "../../../base/go-json.ts";
@@ -21,12 +21,13 @@ const allowsOtherWriters = (labels: Labels): boolean => labelValue(labels, "skei
 const mountKey = (type: string, source: string, ...paths: string[]): string =>
   JSON.stringify([type, ...[firstReplicaVolume(source), ...paths].map((path) => posix.resolve("/", path))]);
 
-const writesTo = (spec: Spec, key: string): boolean =>
-  keepsRunning(spec) &&
-  spec.TaskTemplate.ContainerSpec.Mounts.some(
+const writtenMount = (spec: Spec, key: string) =>
+  spec.TaskTemplate.ContainerSpec.Mounts.find(
     ({ Type, Source, Target, ReadOnly, VolumeOptions }) =>
       !ReadOnly && mountKey(Type, Source, Target, VolumeOptions.Subpath) === key,
   );
+
+const writesTo = (spec: Spec, key: string): boolean => keepsRunning(spec) && writtenMount(spec, key) !== undefined;
 
 export function checkLeftOverWriters(stack: StackDraft, leftOver: readonly string[]): void {
   const { services, swarm, findings } = stack;
@@ -44,11 +45,17 @@ export function checkLeftOverWriters(stack: StackDraft, leftOver: readonly strin
       if (/\{\{[^}]*\.(?:Service\.|Task\.(?:ID|Name))/.test(source)) continue;
       const subpath = service.source.volumes.find(({ target }) => target === mount.target)?.volume.subpath ?? "";
       const key = mountKey(mount.type, source, mount.target, subpath);
-      const writer = others.find((other) => writesTo(other, key));
+      const writer = others.find((other) => {
+        const own = posix.resolve("/", firstReplicaVolume(writtenMount(other, key)?.Source ?? ""));
+        return (
+          keepsRunning(other) &&
+          swarm.databases?.some((found) => found.service === other.Name && posix.resolve("/", found.source) === own)
+        );
+      });
       if (!writer || (service.existing && writesTo(service.existing, key))) continue;
       findings.fail(
         service.place,
-        `${writer.Name} has left the file, but still writes to ${source}, and two writers corrupt a database. ` +
+        `${writer.Name} has left the file, but still writes to the database in ${source}, and two servers would corrupt it. ` +
           "If this service replaces it, deploy with --prune. " +
           "If several writers are safe, set skein.placement.writers=multiple under deploy.labels",
       );

@@ -15,7 +15,7 @@ import {
 } from "./draft.ts";
 import { DEPLOY_NODE_LABEL, type SwarmSurvey, surveyedNodeName } from "./inputs.ts";
 import { declaresSharing, firstReplicaVolume, SHARING_LABEL } from "./replica-volumes.ts";
-import { declarePeers, groupsBySource, PEERS_LABEL } from "./volume-groups.ts";
+import { groupsBySource } from "./volume-groups.ts";
 
 /** Nodes report their architecture as `uname` does. */
 const nodeArchitectures: Readonly<Record<string, string>> = { amd64: "x86_64", arm64: "aarch64" };
@@ -31,7 +31,6 @@ export function translatePlacement(stack: StackDraft): void {
     );
     if (hasData && canPin(service)) service.labels["skein.placement.stay"] = "true";
   }
-  declarePeers(stack);
   requireUpgradedManagers(stack);
   const placed = stack.services.filter((service) => !isBackupJob(service));
   for (const group of groupsBySource(placed, (service) => localVolumes(service, stack))) placeGroup(group, stack);
@@ -44,15 +43,15 @@ export function translatePlacement(stack: StackDraft): void {
 
 /** Earlier managers keep a group together only by the constraints and labels that this translation no longer adds. */
 function requireUpgradedManagers({ project, services, swarm, findings }: StackDraft): void {
-  const isConcerned = ({ getsDefaults, storage, labels }: ServiceDraft) =>
-    getsDefaults && (PEERS_LABEL in labels || storage.some(({ type }) => type === "volume"));
+  const isConcerned = ({ getsDefaults, storage }: ServiceDraft) =>
+    getsDefaults && storage.some(({ type }) => type === "volume");
   if (swarm.pinnedVolumes || !services.some(isConcerned)) return;
   const names = swarm.nodes.flatMap(({ name, isOutdated, traits }) =>
     isOutdated && traits?.role === "manager" ? name : [],
   );
   findings.fail(
     `project ${project.name}`,
-    "its volumes and shared paths need every manager to have this version of Skein; " +
+    "its volumes need every manager to have this version of Skein; " +
       (names.length > 0
         ? `upgrade Skein on ${names.join(", ")}, or deploy with the skein command of that version`
         : "the managers are still migrating their records, so deploy again in a moment"),

@@ -1,17 +1,17 @@
 /** `docker rm`, and the automatic removal of --rm containers. */
 
-import { createYielder } from "../../../base/yield.ts";
-import { sleep } from "../../../base/time/clock.ts";
 import { conflict, messageOf } from "../../../base/errors.ts";
+import { sleep } from "../../../base/time/clock.ts";
+import { createYielder } from "../../../base/yield.ts";
 import type { EngineContext } from "../../context.ts";
-import { emitContainer } from "../event-attributes.ts";
 import type { Container } from "../../store/container.ts";
-import { ownVolumes } from "../files/mounts.ts";
-import { volumeUsers } from "../../store/containers.ts";
 import { isActiveStatus, next } from "../../store/container-states.ts";
+import { volumeUsers } from "../../store/containers.ts";
 import { retainedTaskOf } from "../../store/retained-task.ts";
-import { forceKill } from "./stop.ts";
+import { emitContainer } from "../event-attributes.ts";
+import { ownVolumes } from "../files/mounts.ts";
 import { removeTaskFiles } from "../files/task-files.ts";
+import { forceKill } from "./stop.ts";
 
 /** Retry delays for a layer that could not be removed. The last one repeats until the removal succeeds. */
 const removeAgainMs = [2_000, 10_000, 60_000];
@@ -19,7 +19,7 @@ const removeAgainMs = [2_000, 10_000, 60_000];
 export async function remove(
   ctx: EngineContext,
   container: Container,
-  options: { force: boolean; volumes: boolean },
+  options: { force: boolean; volumes: boolean; keptVolumes?: readonly string[] },
 ): Promise<void> {
   const { state } = container.record;
   const refuse = (why: string) => conflict(`cannot remove container "${container.name}": ${why}`);
@@ -41,7 +41,7 @@ export async function remove(
       // --rm has already removed it.
       if (ctx.registry.byId(container.id) !== container) return;
       rejectIfActive();
-      await removeNow(ctx, container, { volumes: options.volumes });
+      await removeNow(ctx, container, options);
     });
   } finally {
     container.removal = false;
@@ -56,7 +56,7 @@ export async function remove(
 export async function removeNow(
   ctx: EngineContext,
   container: Container,
-  options: { volumes: boolean },
+  options: { volumes: boolean; keptVolumes?: readonly string[] },
 ): Promise<void> {
   const { record } = container;
   record.state.status = next(record.state.status, "remove");
@@ -69,7 +69,12 @@ export async function removeNow(
   emitContainer(ctx, container, "destroy");
   await dropped;
   void removeInBackground(ctx, record.id);
-  if (options.volumes) await removeVolumes(ctx, ownVolumes(record));
+  const isKept = (name: string) => options.keptVolumes?.includes(name) || ctx.pruneExemptions.hasVolume(name);
+  if (options.volumes)
+    await removeVolumes(
+      ctx,
+      ownVolumes(record).filter((name) => !isKept(name)),
+    );
   container.ends.emit({ what: "removed", exitCode: record.state.exitCode });
 }
 

@@ -1,14 +1,14 @@
 /** `docker start` and `docker restart`. */
 import { conflict, SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
-import { emitContainer } from "../event-attributes.ts";
 import type { Container } from "../../store/container.ts";
+import { isActiveStatus } from "../../store/container-states.ts";
+import { emitContainer } from "../event-attributes.ts";
 import { removeNow } from "./remove.ts";
 import { retryStart, startNow } from "./run.ts";
-import { isActiveStatus } from "../../store/container-states.ts";
 import { type StopOptions, stopContainer } from "./stop.ts";
 
-/** Rejects if a user must not start this swarm task's container by hand, because its pinned data is at risk. */
+/** Rejects if a user must not start this container, because a swarm task's data is at risk. */
 export type ManualStartCheck = (container: Container) => Promise<void>;
 
 /** Throws Docker's error if the container is already running, paused or restarting. */
@@ -36,7 +36,7 @@ export async function startContainer(
 ): Promise<void> {
   await ctx.locks.run(container.id, async () => {
     rejectIfActive(container);
-    if (check && container.record.task) await check(container);
+    await check?.(container);
     await startManually(ctx, container).catch((error) => {
       // A container that the host stopped, rather than a user, is retried as it would be at boot. The start may fail
       // only temporarily, because a node that was drained has no overlay networks yet.
@@ -56,14 +56,14 @@ export async function restart(
   const { record } = container;
   // Check before stopping, so that a refusal leaves the container running. It keeps access to its files even if their
   // disk was unmounted on the host.
-  if (record.task && container.up) await check(container);
+  if (container.up) await check(container);
   container.restarts++;
   try {
     if (isActiveStatus(record.state.status)) await stopContainer(ctx, container, options);
     await ctx.locks.run(container.id, async () => {
       // If it is running, a concurrent restart has started it after this request arrived, which is sufficient.
       if (container.up) return;
-      if (record.task) await check(container);
+      await check(container);
       await startManually(ctx, container);
     });
   } finally {
