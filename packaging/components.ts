@@ -1,6 +1,5 @@
 /** The programs that the release bundles, and the rules by which `renew-lock.ts` chooses their Debian packages. */
 import { compareVersions } from "../src/base/process/programs.ts";
-import { MIN_DEFAULT_CRUN } from "../src/runtime/oci.ts";
 
 export interface Component {
   /** The first suite whose version is in range is used. */
@@ -55,7 +54,8 @@ export const components: Components = {
   },
   crun: {
     suites: newest,
-    range: [MIN_DEFAULT_CRUN, "2"],
+    // Containers that an earlier release started with it keep calling it. It starts new ones only from `MIN_CRUN` on.
+    range: ["1.28", "2"],
     files: ["crun"],
     libraries: { "libblake3-0": "libblake3.so.0", "libjson-c5": "libjson-c.so.5" },
     // Later builds need glibc 2.36.

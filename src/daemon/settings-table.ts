@@ -120,7 +120,7 @@ export const settings: readonly Setting[] = [
     name: "default-runtime",
     kind: "text",
     value: "NAME",
-    help: "default OCI runtime: runc, crun or a name from --add-runtime (default: crun; runc if crun is older than the bundled one, or with the systemd driver on cgroup v1)",
+    help: "default OCI runtime: runc, crun or a name from --add-runtime (default: runc, which also replaces a crun before 1.32)",
     reloads: true,
   },
   {

@@ -6,8 +6,8 @@ import { execFile } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { invalid, messageOf } from "../base/errors.ts";
-import { readFileIfAny } from "../base/storage/file.ts";
 import type { Logger } from "../base/log.ts";
+import { readFileIfAny } from "../base/storage/file.ts";
 import type { AppArmorState } from "./types.ts";
 
 const run = promisify(execFile);
@@ -20,6 +20,9 @@ const defaultProfileNames = ["", "docker-default", PROFILE];
 const ENABLED = "/sys/module/apparmor/parameters/enabled";
 const PROFILES = "/sys/kernel/security/apparmor/profiles";
 const FILES = "/etc/apparmor.d";
+
+/** The socket families that the seccomp profile denies, except DECnet, for which AppArmor has no name. */
+const deniedFamilies = "alg vsock ax25 ipx appletalk netrom rose econet atmsvc irda wanpipe isdn caif".split(" ");
 
 /** Strips the mode from a label: "man (enforce)" becomes "man". */
 const nameOf = (label: string): string => label.trim().replace(/ \([a-z]+\)$/, "");
@@ -37,8 +40,8 @@ ${when("tunables/global", "#include <tunables/global>", "@{PROC}=/proc/")}
 profile "${PROFILE}" flags=(attach_disconnected,mediate_deleted) {
   ${when("abstractions/base", "#include <abstractions/base>")}
   network,
-  # The kernel's crypto sockets. seccomp does not see which family a 32-bit program asks for.
-  deny network alg,
+  # seccomp does not see which family a 32-bit program asks for.
+  ${deniedFamilies.map((family) => `deny network ${family},`).join("\n  ")}
   capability,
   file,
   umount,
@@ -52,6 +55,9 @@ profile "${PROFILE}" flags=(attach_disconnected,mediate_deleted) {
   # With no-new-privileges, crun 1.14 and later stack this profile on top of crun's profile.
   signal (send,receive) peer="crun//&${PROFILE}",
   ptrace (trace,tracedby,read,readby) peer="crun//&${PROFILE}",
+  # Where kernel.apparmor_restrict_unprivileged_unconfined is set, as on Ubuntu, an exec's profile is stacked like this.
+  signal (send,receive) peer="${PROFILE}//&unconfined",
+  ptrace (trace,tracedby,read,readby) peer="${PROFILE}//&unconfined",
 
   # Deny writes in /proc, except in /proc/PID and to /proc/sys/kernel/shm*.
   deny @{PROC}/* w,

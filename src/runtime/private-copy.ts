@@ -15,10 +15,10 @@ import {
   findProgram,
   programVersion,
 } from "../base/process/programs.ts";
+import { singleQuoted } from "../base/quoting.ts";
 import { readText, syncTree, writeFileAtomic } from "../base/storage/file.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
 import { type Clock, systemClock } from "../base/time/clock.ts";
-import { singleQuoted } from "../base/quoting.ts";
 
 /** This file changes when a library is installed or removed, which can decide whether a program still runs. */
 const LIBRARY_CACHE = "/etc/ld.so.cache";
@@ -37,20 +37,23 @@ export class PrivateCopy {
   readonly #dir: string;
   readonly #log: Logger;
   readonly #clock: Clock;
+  readonly #minVersion: string;
   #choice: { readonly path: string; readonly inputs: string; readonly until: number } | undefined;
 
-  /** The copy is kept in `dir`/`name`, with the `helpers` that belong to its version. */
+  /** The copy is kept in `dir`/`name`, with the `helpers` that belong to its version. A version before `minVersion` is never used. */
   constructor(
     dir: string,
     [name, ...helpers]: readonly [string, ...string[]],
     log: Logger,
     clock: Clock = systemClock,
+    minVersion = "0",
   ) {
     this.#name = name;
     this.#files = [...helpers, name];
     this.#dir = join(dir, name);
     this.#log = log;
     this.#clock = clock;
+    this.#minVersion = minVersion;
   }
 
   /**
@@ -94,7 +97,11 @@ export class PrivateCopy {
     // The host's version counts even if it is older than the copy, so that a downgrade takes effect. The copy's version
     // counts only if the host has no working program.
     const offered = ofHost || ofCopy;
-    if (!offered || compareVersions(offered, programVersion(bundled)) <= 0) {
+    if (
+      !offered ||
+      compareVersions(offered, this.#minVersion) < 0 ||
+      compareVersions(offered, programVersion(bundled)) <= 0
+    ) {
       this.#forwardTo(dirname(bundled));
       return bundled;
     }

@@ -36,7 +36,8 @@ import { initFilesIn } from "./init-files.ts";
 import { updateIoRules } from "./io-rules.ts";
 import { mountReadOnly, mountSnapshot } from "./layer-mount.ts";
 import { layerSize } from "./layer-size.ts";
-import { findRuntimes, type OciRuntime, runtimeNamed, runtimeWrapper } from "./oci.ts";
+import { defaultOciRuntime, findRuntimes, type OciRuntime, runtimeNamed } from "./oci.ts";
+import { runtimeWrapper } from "./oci-wrapper.ts";
 import { PrivateCopy } from "./private-copy.ts";
 import { ociResources } from "./spec/resources.ts";
 import { scopeAssignments, scopeCpus, scopeSwap } from "./spec/systemd-scope.ts";
@@ -45,6 +46,7 @@ import { TaskContainers } from "./tasks/containers.ts";
 import { holdFifos, unmountRootfs } from "./tasks/crash-cleanup.ts";
 import { resourcesAny } from "./tasks/encode.ts";
 import { Exits } from "./tasks/exits.ts";
+import { offerNullDevice } from "./tasks/null-device.ts";
 import { isRuntimeMissing } from "./tasks/orphans.ts";
 import { ShimLimiter } from "./tasks/shim-limiter.ts";
 import { StoredContainers } from "./tasks/stored.ts";
@@ -120,6 +122,7 @@ class ContainerdRuntime implements Runtime {
   readonly #found: readonly OciRuntime[];
   readonly #copies = new Map<string, PrivateCopy>();
   readonly #poll: NodeJS.Timeout;
+  readonly #nullDevice: Disposable;
   readonly #containerd: Containerd;
   readonly #supervisor: Supervisor | undefined;
   readonly #exits: Exits;
@@ -150,6 +153,8 @@ class ContainerdRuntime implements Runtime {
     this.appArmor = new AppArmor(log);
     this.#exits = new Exits(containerd, log, systemClock, supervisor?.stopped);
     this.#stored = new StoredContainers(containerd, (id) => images.topOf(id));
+    const nullDevice = `${options.run}/null`;
+    this.#nullDevice = offerNullDevice(nullDevice, log);
     this.#containers = new TaskContainers(
       containerd,
       this.#stored,
@@ -159,7 +164,7 @@ class ContainerdRuntime implements Runtime {
         socket: options.address ?? containerdPaths(options).socket,
         cgroups: this.#cgroups,
         ociRuntimes: () => this.ociRuntimes,
-        wrap: runtimeWrapper(`${options.root}/oci`, hasMixedControllers()),
+        wrap: runtimeWrapper(`${options.root}/oci`, hasMixedControllers(), nullDevice),
         initPath: options.initPath,
         appArmor: this.appArmor,
         shared: options.address !== undefined,
@@ -187,12 +192,13 @@ class ContainerdRuntime implements Runtime {
 
   #updateRuntimes(): OciRuntime[] {
     return this.#found.map((runtime) => {
-      const { name, path, isBundled } = runtime;
+      const { name, path, isBundled, minVersion } = runtime;
       if (!isBundled) return runtime;
       const copy =
-        this.#copies.get(name) ?? new PrivateCopy(containerdPaths(this.#options).programs, [name], this.#log);
+        this.#copies.get(name) ??
+        new PrivateCopy(containerdPaths(this.#options).programs, [name], this.#log, systemClock, minVersion);
       this.#copies.set(name, copy);
-      return { name, path: copy.path() ?? path };
+      return { name, path: copy.path() ?? path, ...(minVersion && { minVersion }) };
     });
   }
 
@@ -219,7 +225,7 @@ class ContainerdRuntime implements Runtime {
   }
 
   version(): Promise<RuntimeVersion> {
-    const runtime = fileIdentity(this.ociRuntimes[0]?.path);
+    const runtime = fileIdentity(defaultOciRuntime(this.ociRuntimes)?.path);
     if (runtime !== this.#versionOf) this.#version = undefined;
     this.#versionOf = runtime;
     this.#version ??= this.#readVersion().catch((error: unknown) => {
@@ -230,7 +236,7 @@ class ContainerdRuntime implements Runtime {
   }
 
   async #readVersion(): Promise<RuntimeVersion> {
-    const [oci] = this.ociRuntimes;
+    const oci = defaultOciRuntime(this.ociRuntimes);
     const [{ version, revision }, output] = await Promise.all([
       this.#containerd.version.version({}, this.#containerd.call()),
       oci
@@ -259,7 +265,7 @@ class ContainerdRuntime implements Runtime {
     if (this.#cgroups.driver === "systemd") {
       const { resources = {}, ociRuntime = "" } = spec;
       const { unified } = cgroupTrees();
-      const isCrun = runtimeNamed(this.#found, ociRuntime).name === "crun";
+      const isCrun = runtimeNamed(this.ociRuntimes, ociRuntime).name === "crun";
       const assignments = [...scopeCpus(resources, unified), ...(isCrun ? scopeSwap(resources, unified) : [])];
       if (assignments.length > 0) await this.#setScopeProperties(scopeNamed(spec.id), assignments);
     }
@@ -474,6 +480,7 @@ class ContainerdRuntime implements Runtime {
     await this.#containers.cleared();
     this.#exits.dispose();
     this.#containers.dispose();
+    this.#nullDevice[Symbol.dispose]();
     await this.#supervisor?.[Symbol.asyncDispose]();
     this.#containerd.close();
     // Only empty cgroups are removed, so running containers keep theirs. Slices belong to systemd.

@@ -6,9 +6,11 @@ import assert from "node:assert/strict";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { terminate } from "../../src/base/process/process.ts";
+import { locateProgram } from "../../src/base/process/programs.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { runCommand } from "../../src/lab/process.ts";
+import { skeinDoctor } from "../support/doctor.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
 
@@ -172,5 +174,45 @@ test(
       ok("run", "--rm", "--add-host", "gw:host-gateway", ...flags, "skein/box", "grep", "gw$", "/etc/hosts");
     assert.equal(await entries(), "172.26.0.1\tgw\nfd64::1\tgw");
     assert.equal(await entries("--sysctl", "net.ipv6.conf.all.disable_ipv6=1"), "172.26.0.1\tgw");
+  },
+);
+
+test(
+  "the doctor names a container whose mounts lost their flags under crun, and a restart restores them",
+  skipControl,
+  async () => {
+    // As a named program, the bundled crun runs containers as it did in 0.7.0.
+    await restartWith({ ...file, runtimes: { crun: { path: locateProgram("crun") } } });
+    await ok("volume", "create", "-o", "type=none", "-o", "o=bind,ro", "-o", `device=${host.scratch}`, "readable");
+    await ok("volume", "create", "-o", "type=tmpfs", "-o", "o=noexec", "-o", "device=tmpfs", "inert");
+    const run = (name: string, ...mounts: string[]) =>
+      ok(
+        "run",
+        "-d",
+        "--name",
+        name,
+        "--runtime",
+        "crun",
+        "--network",
+        "none",
+        ...mounts,
+        "skein/box",
+        "sleep",
+        "1000",
+      );
+    await run("exposed", "-v", "readable:/readable", "-v", "inert:/inert");
+    await run("intact", "-v", "readable:/readable:ro", "-v", "plain:/plain");
+    await restartWith(file);
+    const findings = async () => (await skeinDoctor(host, "host")).stdout.replace(/\s+/g, " ");
+    const before = await findings();
+    assert.match(before, /container exposed runs without .*`docker restart exposed`/);
+    for (const loss of ["ro at /readable", "noexec at /inert"]) assert.ok(before.includes(loss), before);
+    assert.doesNotMatch(before, /container intact/);
+    await ok("restart", "-t", "0", "exposed");
+    assert.match(await ok("exec", "exposed", "cat", "/proc/mounts"), / \/readable \S+ ro,/);
+    assert.equal(await ok("inspect", "-f", "{{.HostConfig.Runtime}}", "exposed"), "runc");
+    assert.doesNotMatch(await findings(), /runs without/);
+    const { stderr } = await host.attempt("create", "--runtime", "crun", "skein/box", "true");
+    assert.match(stderr, /crun before 1\.32 .* runs on runc/);
   },
 );

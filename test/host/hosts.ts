@@ -191,12 +191,12 @@ test("a 0.6 swarm with autolock is upgraded while its containers run, also from 
   assert.equal(Number(backups[0]) + Number(backups[1]) + Number(backups[2]), 3, "of four");
 });
 
-test("an upgraded host gives new containers crun and rotated logs, unless its settings say otherwise", async () => {
+test("an upgraded host gives new containers runc and rotated logs, unless its settings say otherwise", async () => {
   const settings = await onAll("docker inspect -f '{{json .HostConfig}}' $(docker create box:1 sh)");
   const configs = settings.map((text) => JSON.parse(text));
   assert.deepEqual(
     configs.map(({ Runtime }) => Runtime),
-    ["crun", "crun", "runc"],
+    ["runc", "runc", "runc"],
   );
   const [rotated, own, unlimited] = configs.map(({ LogConfig }) => LogConfig);
   assert.deepEqual(rotated, { Type: "json-file", Config: { "max-size": "20m", "max-file": "5" } });

@@ -85,7 +85,7 @@ test("the upgrade restarts no container, fails no request and keeps the certific
   });
   assert.deepEqual(await containers(), original);
   assert.equal(await visitor.serial(names, DOMAIN), certificate);
-  assert.deepEqual(await runtimes(), ["crun", "crun", "crun"]);
+  assert.deepEqual(await runtimes(), ["runc", "runc", "runc"]);
   for (const text of await onAll("skein version --json")) assert.equal(JSON.parse(text).engine.version, version);
 });
 

@@ -4,6 +4,7 @@ import { mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
+import { locateProgram } from "../../src/base/process/programs.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
 import { udpSocketIn } from "../../src/kernel/sockets/socket.ts";
 import { readSysctl } from "../../src/kernel/sysctl.ts";
@@ -17,7 +18,7 @@ const [ONE, TWO] = ["10.161.81.1", "10.161.81.2"];
 
 test("hosts in user namespaces", { skip: await whyNoUnprivilegedHosts() }, async (t) => {
   await using one = await unprivilegedHost("one", "--default-runtime runc");
-  await using two = await unprivilegedHost("two", "--default-runtime crun");
+  await using two = await unprivilegedHost("two", `--default-runtime crun --add-runtime crun=${locateProgram("crun")}`);
   await one.sh(`ip link add eth0 up type veth peer name eth0 netns ${two.pid}; ip addr add ${ONE}/24 dev eth0`);
   await two.sh(`ip link set eth0 up; ip addr add ${TWO}/24 dev eth0`);
   const archive = await archiveOf(imageCache, "basic");

@@ -21,9 +21,13 @@ const MIN_FACTS = 200;
 const unordered =
   /^((networks|task-overlays) (order of links|text \/etc\/hosts)|task-secret\S+ mount \/run\/secrets\/\w+ source):/;
 
-const recorders = [
+const recorders: { name: string; crunError?: RegExp | undefined; record(subject: Subject): Promise<Facts> }[] = [
   { name: "build", record: (subject: Subject) => subject.recordBuild() },
-  ...cases.map((one) => ({ name: one.name, record: (subject: Subject) => subject.record(one) })),
+  ...cases.map((one) => ({
+    name: one.name,
+    crunError: one.crunError,
+    record: (subject: Subject) => subject.record(one),
+  })),
 ];
 const chosen = recorders.filter(({ name }) => new RegExp(flags.with.case ?? "").test(name));
 assert.ok(chosen.length > 0, `no case matches ${flags.with.case}`);
@@ -44,12 +48,13 @@ before(async () => {
 });
 after(() => cleanup.disposeAsync());
 
-for (const { name, record } of chosen) {
+for (const { name, crunError, record } of chosen) {
   test(name, async () => {
     const runs: Promise<Facts>[] = subjects.map(record);
     // A failure on one host must not start the next case while the others are still busy.
     await Promise.allSettled(runs);
-    const [docker, runc, crun] = await Promise.all(runs);
+    if (crunError) await assert.rejects(runs.pop() ?? assert.fail(), crunError);
+    const [docker, runc, crun = runc] = await Promise.all(runs);
     assert.ok(docker && runc && crun && docker.has("end") && docker.size > MIN_FACTS);
     const [ofEngines = [], ofRuntimes = []] = [differences(runc, docker), differences(crun, runc)].map((lines) =>
       lines.filter((line) => !unordered.test(`${name} ${line}`)),

@@ -18,6 +18,7 @@ import { hostProblems } from "../health/host-problems.ts";
 import type { HostProblem } from "../health/types.ts";
 import type { NodeFacts } from "./facts.ts";
 import { listenersOf } from "./listeners.ts";
+import { mountFlagProblems } from "./mount-flags.ts";
 import { unsupportedPrograms } from "./program-support.ts";
 import { hostRequirements } from "./requirements.ts";
 
@@ -31,6 +32,7 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
   const local = member?.state === "inactive" ? undefined : member;
   const others = local?.remoteManagers.filter(({ nodeId }) => nodeId !== local.nodeId) ?? [];
   const support = supportNote(ctx);
+  const mountFlags = mountFlagProblems(ctx);
   const measured = disksOf(ctx);
   const [host, problems, disks, managers, gossip, dataPaths, forwarding, resolvers, volumes] = await Promise.all([
     hostRequirements(["containerd", "runc"]),
@@ -47,7 +49,14 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
     version: VERSION,
     receivedAt,
     host,
-    problems: [...problems, ...setupProblems(), ...natNote(local), ...hiddenPrograms(ctx), ...(await support)],
+    problems: [
+      ...problems,
+      ...setupProblems(),
+      ...natNote(local),
+      ...hiddenPrograms(ctx),
+      ...(await support),
+      ...(await mountFlags),
+    ],
     disks,
     oldCopies: oldCopyTotals(ctx.paths.volumes),
     ...volumes,

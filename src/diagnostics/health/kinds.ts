@@ -322,6 +322,11 @@ export const doctorKinds = {
     "info",
     "Put flags and proxies in `/etc/skein/skeind.json`, and the rest in `systemctl edit skeind`.",
   ),
+  "mount-flags-lost": kind(
+    "host",
+    "warn",
+    "Check what it has written or run there, and then run {restart}, which restores the flags.",
+  ),
   "program-unsupported": kind(
     "host",
     "info",

@@ -9,6 +9,8 @@ export interface MountLine {
   readonly root: string;
   readonly at: string;
   readonly isReadOnly: boolean;
+  /** The flags of this mount, such as "ro" and "nosuid". */
+  readonly flags: readonly string[];
   /** The optional fields, such as "shared:1 master:2". */
   readonly fields: string;
 }
@@ -24,7 +26,14 @@ function parseMounts(table: string): MountLine[] {
       const words = line.split(" ");
       const [, , device = "", root, at, options = ""] = words;
       const fields = words.slice(6, words.indexOf("-")).join(" ");
-      return { device, root: unescaped(root), at: unescaped(at), isReadOnly: /^ro\b/.test(options), fields };
+      return {
+        device,
+        root: unescaped(root),
+        at: unescaped(at),
+        isReadOnly: /^ro\b/.test(options),
+        flags: options.split(","),
+        fields,
+      };
     });
 }
 
@@ -86,4 +95,14 @@ export function mountsOfFormer(path: string, ours: string, theirs: string): Moun
   if (!holder) return [];
   const former = `${posix.join(holder.root, posix.relative(holder.at, path))}//deleted`;
   return parseMounts(theirs).filter(({ device, root }) => device === holder.device && root === former);
+}
+
+/**
+ * Finds the bind mount of `source` at `target` in the table `theirs`. If links led it to another place, it is recognized by
+ * its source. `ours` is the table of the namespace that `source` belongs to, which must not contain symlinks.
+ */
+export function bindMountOf(source: string, target: string, ours: string, theirs: string): MountLine | undefined {
+  const place = placeOf(source, ours);
+  const mounts = parseMounts(theirs).filter(({ device, root }) => device === place.device && root === place.path);
+  return mounts.findLast(({ at }) => at === target) ?? mounts[0];
 }

@@ -1,5 +1,6 @@
 /** Mounts of a container: Docker's defaults, then the user's, parents before children. */
 import { existsSync } from "node:fs";
+import { invalid } from "../../base/errors.ts";
 import type { ContainerSpec, Mount } from "../types.ts";
 import type { OciMount } from "./oci.ts";
 
@@ -124,6 +125,8 @@ function userMount(mount: Mount): OciMount {
 
 /** Docker's default tmpfs options, each of which the user can override. */
 function tmpfsOptions(mount: Mount): string[] {
+  // Docker refuses it too. Through this copy, runc before 1.4.5 and crun before 1.32 can be made to write to the host.
+  if (mount.options.includes("tmpcopyup")) throw invalid('invalid tmpfs option "tmpcopyup"');
   const opposite: Record<string, string> = { noexec: "exec", nosuid: "suid", nodev: "dev" };
   const defaults = Object.keys(opposite).filter((option) => !mount.options.includes(opposite[option] ?? ""));
   const propagation = mount.options.some((option) => propagations.includes(option)) ? [] : ["rprivate"];

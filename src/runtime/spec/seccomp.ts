@@ -63,7 +63,7 @@ const always: Record<string, string> = {
     msgget msgrcv msgsnd rseq semctl semget semop semtimedop semtimedop_time64 set_robust_list shmat shmctl
     shmdt shmget`,
   sockets: `accept accept4 bind connect getpeername getsockname getsockopt listen recv recvfrom recvmmsg recvmmsg_time64
-    recvmsg send sendmmsg sendmsg sendto setsockopt shutdown socketcall socketpair`,
+    recvmsg send sendmmsg sendmsg sendto setsockopt shutdown socketcall`,
 };
 
 /** System calls allowed additionally with each capability. */
@@ -103,8 +103,16 @@ const architectures: Partial<Record<NodeJS.Architecture, Architecture>> = {
 /** Allowed because, since Linux 4.8, ptrace can no longer bypass seccomp. */
 const TRACING = "process_vm_readv process_vm_writev ptrace";
 
-const AF_ALG = 38;
-const AF_VSOCK = 40;
+const AF_UNIX = 1;
+const AF_AX25 = 3;
+const AF_TIPC = 30;
+/**
+ * The socket families that are allowed besides those below AF_AX25. Missing are AF_ALG (38) and AF_VSOCK (40), which are not
+ * confined to the container, those that Linux has dropped, and any that it adds after AF_MCTP (45).
+ */
+const socketFamilies = [
+  7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 21, 22, 24, 26, 27, 28, 29, 30, 31, 32, 33, 35, 36, 39, 41, 42, 43, 44, 45,
+];
 /** PER_LINUX, PER_LINUX32, UNAME26, both, and the value that queries the personality. */
 const personalities = [0x0, 0x8, 0x20000, 0x20008, 0xffffffff];
 /** CLONE_NEW{NS,CGROUP,UTS,IPC,USER,PID,NET}: new namespaces are for CAP_SYS_ADMIN. */
@@ -134,10 +142,10 @@ export function defaultSeccomp(
   }
   const syscalls: Rule[] = [
     allow([...names]),
-    // Allow every family except AF_ALG and AF_VSOCK, which are not confined to the container.
-    when("socket", 0, "SCMP_CMP_LT", AF_ALG),
-    when("socket", 0, "SCMP_CMP_EQ", AF_ALG + 1),
-    when("socket", 0, "SCMP_CMP_GT", AF_VSOCK),
+    when("socket", 0, "SCMP_CMP_LT", AF_AX25),
+    ...socketFamilies.map((family) => when("socket", 0, "SCMP_CMP_EQ", family)),
+    // No other family implements it, but the kernel would load the family's module to find that out.
+    ...[AF_UNIX, AF_TIPC].map((family) => when("socketpair", 0, "SCMP_CMP_EQ", family)),
     ...personalities.map((value) => when("personality", 0, "SCMP_CMP_EQ", value)),
   ];
   if (!capabilities.includes("CAP_SYS_ADMIN")) {

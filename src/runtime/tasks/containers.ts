@@ -25,7 +25,8 @@ import { ifFound, ignoreNotFound, isTimeout, translate, translateStart } from ".
 import { viewOf } from "../images/view.ts";
 import { writeInitFiles } from "../init-files.ts";
 import { explainLayerError } from "../layer-storage.ts";
-import { type OciRuntime, type RuntimeWrapper, runtimeNamed } from "../oci.ts";
+import { type OciRuntime, runtimeNamed } from "../oci.ts";
+import type { RuntimeWrapper } from "../oci-wrapper.ts";
 import type { SnapshotMount } from "../rootfs.ts";
 import { layersOf } from "../rootfs.ts";
 import { ociSpec } from "../spec/generate.ts";

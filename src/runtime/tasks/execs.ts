@@ -3,18 +3,18 @@ import { KeyedSemaphore } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { withCgroupWarmup } from "../../kernel/process/cgroup-migration-warmup.ts";
+import { raiseOomScore } from "../../kernel/process/oom.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { isTimeout, translateStart } from "../containerd/errors.ts";
 import { withDeviceGroups } from "../spec/cdi-edits.ts";
 import { execProcess } from "../spec/generate.ts";
 import type { ExecSpec, StartedProcess } from "../types.ts";
+import { OrphanedExecs } from "./crash-cleanup.ts";
 import { processAny } from "./encode.ts";
 import { type Exits, exitStatus } from "./exits.ts";
-import { OrphanedExecs } from "./crash-cleanup.ts";
 import { restoreNullDevice } from "./null-device.ts";
-import { START_TIMEOUT_MS, DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
+import { DRAIN_MS, makeFifos, outputsIn, removeFifos, START_TIMEOUT_MS, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
-import { raiseOomScore } from "../../kernel/process/oom.ts";
 
 /**
  * Limits concurrent exec starts per container. The shim queues up to 32 child exits, of runtimes and execs alike, and
@@ -45,7 +45,7 @@ export class Execs implements Disposable {
     const { containerd, exits, log } = options;
     const open = (id: string, execId: string, dir: string) => taskIo(containerd, id, execId, outputsIn(dir));
     this.#left = new OrphanedExecs({ containerd, exits, log, open });
-    // An earlier daemon may have exited during an exec's start, after crun had changed the owner of /dev/null.
+    // An earlier daemon may have exited during an exec that had changed /dev/null.
     restoreNullDevice();
   }
 
@@ -81,6 +81,7 @@ export class Execs implements Disposable {
       raiseOomScore(pid, process.oomScoreAdj ?? 0);
       this.#open.set(io, id);
       void raw.then(async () => {
+        restoreNullDevice();
         // Drain before deleting: the shim drops pending output two seconds after the delete.
         await io.finish(DRAIN_MS);
         this.#open.delete(io);

@@ -10,7 +10,8 @@ import type { Logger } from "../../base/log.ts";
 import { processRef, terminate } from "../../base/process/process.ts";
 import { sleep, systemClock } from "../../base/time/clock.ts";
 import { cgroupProcesses, thawCgroup } from "../../kernel/process/cgroup.ts";
-import type { OciRuntime, RuntimeWrapper } from "../oci.ts";
+import type { OciRuntime } from "../oci.ts";
+import type { RuntimeWrapper } from "../oci-wrapper.ts";
 import { shims } from "./shims.ts";
 
 /** Docker's default stop timeout. */

@@ -3,7 +3,7 @@
  * `--docker` runs the tests against Docker Engine; some need a version newer than 20.10.
  */
 import assert from "node:assert/strict";
-import { existsSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, before, test } from "node:test";
 import { ask } from "../../../bench/support/api.ts";
@@ -33,8 +33,7 @@ test("a terminal has the client's size from the first instruction on", async () 
   await host.docker("start", "sized");
   await eventually("the container has logged", async () => (await host.attempt("logs", "sized")).stdout !== "");
   assert.equal(await host.docker("logs", "sized"), "57 123");
-  // crun sets the size of an exec's TTY while the command is starting.
-  await start("other", "--runtime", "runc");
+  await start("other");
   for (let height = 31; height < 36; height++) {
     const exec = { Cmd: ["stty", "size"], Tty: true, AttachStdout: true, ConsoleSize: [height, 99] };
     const { Id } = JSON.parse(await post("/containers/other/exec", exec));
@@ -65,6 +64,51 @@ test("the host's /dev/null stays owned by root after an exec as another user", a
   await start("app");
   const late = "sleep 1; stat -L -c '%u %F' /proc/$$/fd/0";
   assert.equal(await host.docker("exec", "-u", "4321", "app", "sh", "-c", late), "0 character special file");
+});
+
+test("an exec's stdin is a null device of its own, which root cannot change", async () => {
+  await start("app");
+  const device = await host.docker("exec", "app", "stat", "-L", "-c", "%d", "/proc/self/fd/0");
+  // This comes first, so that the host's device is never changed.
+  assert.notEqual(device, (await host.in("host", "stat", "-c", "%d", "/dev/null")).stdout.trim());
+  assert.match((await host.attempt("exec", "app", "chmod", "666", "/proc/self/fd/0")).stderr, /Read-only file system/);
+});
+
+test("mounts keep their flags and follow an image's links, also in a container that asks for crun", async () => {
+  const shared = join(host.scratch, "flagged");
+  mkdirSync(shared);
+  // Once this is mounted at /work, /work/self leads to another mount.
+  symlinkSync("/dev/shm", join(shared, "self"));
+  await host.docker("volume", "create", "-o", "type=none", "-o", "o=bind,ro", "-o", `device=${shared}`, "readable");
+  await host.docker(
+    "volume",
+    "create",
+    "-o",
+    "type=tmpfs",
+    "-o",
+    "o=noexec,nosuid,nodev",
+    "-o",
+    "device=tmpfs",
+    "inert",
+  );
+  await host.docker(
+    "run",
+    "--name",
+    "linking",
+    "alpine",
+    "sh",
+    "-c",
+    "ln -s /missing/target /link; mkdir /work; ln -s . /work/self",
+  );
+  await host.docker("commit", "linking", "linked");
+  for (const runtime of [[], ["--runtime", "crun"]]) {
+    const mounts = ["-v", "readable:/readable", "-v", "inert:/link/below", "-v", `${shared}:/work/self:ro`];
+    const table = await host.docker("run", "--rm", ...runtime, ...mounts, "linked", "cat", "/proc/mounts");
+    assert.match(table, / \/readable \S+ ro,/);
+    assert.match(table, / \/work \S+ ro,/);
+    assert.match(table, / \/missing\/target\/below tmpfs rw,nosuid,nodev,noexec/);
+  }
+  await host.docker("rmi", "-f", "linked");
 });
 
 test("a umask applies to the first process, to execs of any user, and to health checks", async () => {

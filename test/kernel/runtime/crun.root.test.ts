@@ -1,8 +1,8 @@
-/** Both OCI runtimes work, and crun is the default, also where controllers of both cgroup versions are in use. */
+/** Both OCI runtimes work, also where controllers of both cgroup versions are in use. */
 import assert from "node:assert/strict";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, statSync } from "node:fs";
 import { test } from "node:test";
-import { bench, output } from "../../unit/runtime/support.ts";
+import { bench, output, runningOn } from "../../unit/runtime/support.ts";
 
 const cgroupMounts = () =>
   readFileSync("/proc/self/mountinfo", "utf8")
@@ -12,7 +12,7 @@ const cgroupMounts = () =>
 for (const name of ["crun", "runc"]) {
   test(`a container's life under ${name}`, async () => {
     const before = cgroupMounts();
-    await using b = await bench(undefined, name === "crun" ? {} : { defaultRuntime: name });
+    await using b = await bench(undefined, runningOn(name));
     const { runtime } = b;
     assert.equal(runtime.ociRuntimes[0]?.name, name);
     assert.equal((await runtime.version()).runtime, name);
@@ -28,6 +28,10 @@ for (const name of ["crun", "runc"]) {
     const args = ["sh", "-c", "echo $A $(id -u) $(pwd)"];
     const inside = await output(await runtime.exec("stays", { execId: "e1", args, ...exec }));
     assert.deepEqual(inside, { code: 0, out: "b 1000 /tmp\n", err: "" });
+    const stdin = ["sh", "-c", "stat -L -c '%d %t:%T' /proc/self/fd/0; readlink /proc/self/fd/0; cat /dev/stdin"];
+    const seen = await output(await runtime.exec("stays", { execId: "e2", args: stdin, ...exec }));
+    assert.match(seen.out + seen.err, /^\d+ 1:3\n\/dev\/null\n$/);
+    assert.notEqual(Number.parseInt(seen.out, 10), statSync("/dev/null").dev, "an exec gets the host's /dev/null");
     await runtime.pause("stays");
     await runtime.unpause("stays");
     const { memory, pids } = await runtime.stats("stays");
@@ -44,7 +48,7 @@ for (const name of ["crun", "runc"]) {
   });
 
   test(`${name}: a command that cannot be run gets Docker's error`, async () => {
-    await using b = await bench(undefined, { defaultRuntime: name });
+    await using b = await bench(undefined, runningOn(name));
     const { runtime } = b;
     const process = await runtime.start(b.spec("stays", ["sleep", "1000"]));
     process.io.discard();
@@ -63,7 +67,7 @@ for (const name of ["crun", "runc"]) {
 
   test(`${name}: a read-only mount covers what is mounted below it; a file's stays a mount`, async () => {
     assert.ok(existsSync("/dev/shm"));
-    await using b = await bench(undefined, { defaultRuntime: name });
+    await using b = await bench(undefined, runningOn(name));
     const mount = { type: "bind" as const, readonly: true, readonlyBelow: "always" as const, options: [] };
     const mounts = [
       { ...mount, source: "/dev", target: "/m" },

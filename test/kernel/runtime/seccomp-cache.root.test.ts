@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { statSync } from "node:fs";
 import { test } from "node:test";
-import { bench, output } from "../../unit/runtime/support.ts";
+import { bench, output, runningOn } from "../../unit/runtime/support.ts";
 
 test("the cached filter is reused for the same profile, with the same effect, and not for another", async () => {
-  await using b = await bench(undefined, { defaultRuntime: "crun" });
+  await using b = await bench(undefined, runningOn("crun"));
   const without = (...names: string[]) =>
     JSON.stringify({ defaultAction: "SCMP_ACT_ALLOW", syscalls: [{ names, action: "SCMP_ACT_ERRNO" }] });
   const file = (id: string) => statSync(`${b.dir}/run/crun/skein/${id}/seccomp.bpf`).ino;

@@ -7,6 +7,9 @@ export const setup = `
 mkdir -p $DIR; mount -t tmpfs -o mode=750,size=1m files $DIR; mount --make-shared $DIR
 mkdir $DIR/below; mount -t tmpfs -o size=1m below $DIR/below; echo text >$DIR/file; printf 'A=file\\nB=2\\n' >$DIR/env
 echo '{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{"names":["mknodat"],"action":"SCMP_ACT_ERRNO"}]}' >$DIR/seccomp.json
+mkdir -p $FLAGS/{ro,inert,diverting}; mount -t tmpfs -o ro,size=1m ro $FLAGS/ro
+mount -t tmpfs -o noexec,nosuid,nodev,size=1m inert $FLAGS/inert
+mount -t tmpfs -o size=1m diverting $FLAGS/diverting; ln -s /mnt $FLAGS/diverting/self
 docker network create --subnet 172.29.1.0/24 one
 docker network create --subnet 172.29.2.0/24 -o com.docker.network.driver.mtu=1400 two
 docker network create --subnet 172.29.3.0/24 --internal inner
@@ -20,13 +23,15 @@ echo shown | docker config create settings -
 docker run -d --name peer --hostname peer --ipc shareable -v shared:/data -e COLOUR=red --expose 80 probe sleep 1000d
 docker exec peer mkdir /data/part`;
 
-/** `probe` has files to cover with mounts. `configured` also sets what an image can set. */
+/** `probe` has files to cover with mounts, and `linked` has links on the way to them. `configured` also sets what an image can set. */
 export const dockerfiles = {
   probe: `FROM alpine
 COPY probe.sh /probe.sh
 RUN mkdir -p /data /mnt /work && echo image >/data/file && chown -R 1000:1000 /data && chmod 750 /data && chmod 700 /mnt
 RUN echo app:x:1000:1000::/home/app:/bin/sh >>/etc/passwd && printf 'app:x:1000:\\nstaff:x:50:app\\naudio:x:29:\\n' >>/etc/group
 STOPSIGNAL SIGKILL`,
+  linked: `FROM probe
+RUN ln -s /missing/target /dangling && ln -s . /work/self`,
   configured: `FROM probe
 ENV PATH=/bin:/usr/bin:/opt A=image HOME=/work
 LABEL from=image
@@ -45,6 +50,8 @@ export interface Case {
   readonly options: string;
   /** The options of the `exec` that follows. */
   readonly exec?: string;
+  /** The error with which the bundled crun fails to start it. */
+  readonly crunError?: RegExp;
 }
 
 const run = (name: string, options: string, exec = ""): Case => ({ name, kind: "run", options, exec });
@@ -95,6 +102,9 @@ export const cases: readonly Case[] = [
     "recursion",
     "--mount $BIND,dst=/mnt,bind-recursive=disabled --mount $BIND,dst=/data,ro,bind-recursive=writable probe",
   ),
+  run("source-flags", "-v $FLAGS/ro:/mnt -v $FLAGS/inert:/data -v $FLAGS/inert:/work:ro probe"),
+  run("diverted-read-only", "--tmpfs /mnt -v $FLAGS/diverting:/work/self:ro linked"),
+  { ...run("dangling-link", "-v $DIR:/dangling/below linked"), crunError: /creating .*dangling/ },
   run("covered-defaults", "-v $DIR:/dev/shm --tmpfs /tmp -v $DIR/file:/tmp/deep/file probe"),
   run("host-namespaces", "--pid host --ipc host --uts host --cgroupns host probe"),
   run("private-namespaces", "--ipc none --cgroupns private probe"),
@@ -149,6 +159,7 @@ export const cases: readonly Case[] = [
 /** Abbreviations in the options. */
 export const variables = {
   DIR: "/run/files",
+  FLAGS: "/run/flags",
   BIND: "type=bind,src=/run/files",
   RAM: "volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=size=1m,volume-label=a=b",
   IFNAME: "com.docker.network.endpoint.ifname",

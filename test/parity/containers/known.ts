@@ -107,6 +107,19 @@ export const fromDocker: readonly Known[] = [
 /** crun's value, then runc's. */
 export const betweenRuntimes: readonly Known[] = [
   { row: "keeps the runtime that it was created with", lines: [/inspect\.HostConfig\.Runtime: "crun" ≠ "runc"/] },
+  {
+    row: "of a mount's source",
+    cases: /^source-flags$/,
+    lines: [
+      /mount \/mnt options: rw,\S+ ≠ ro,\S+/,
+      /mount \/(data|work) options: (r[wo]),relatime ≠ \2,nosuid,nodev,noexec,relatime/,
+    ],
+  },
+  {
+    row: "a read-only mount behind an image's link",
+    cases: /^diverted-read-only$/,
+    lines: [/mount \/work options: rw,\S+ ≠ ro,\S+/, /mount \/mnt options: ro,\S+ ≠ rw,\S+/],
+  },
   { row: "parent directory of a mount point", lines: [/file \/new: directory 1755 (.*) ≠ directory 755 \1/] },
   { row: "standard streams", lines: [/(exec )?fd \d: pipe 600 (\d+):\d+ ≠ pipe 600 \2:0/] },
   {

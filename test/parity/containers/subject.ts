@@ -1,6 +1,7 @@
 /** A single-node swarm that runs the cases, and records what their processes see and what `inspect` returns. */
 import assert from "node:assert/strict";
 import { existsSync, readdirSync } from "node:fs";
+import { locateProgram } from "../../../src/base/process/programs.ts";
 import { dockerCli } from "../../../src/lab/docker.ts";
 import { TestLab } from "../../support/lab.ts";
 import { eventually } from "../../support/wait.ts";
@@ -26,7 +27,9 @@ export class Subject {
   }
 
   static async up(engine: Engine, subnet: string, cleanup: AsyncDisposableStack): Promise<Subject> {
-    const options = engine === "docker" ? { dockerd: [HOST] } : { settings: { "default-runtime": engine } };
+    // crun is named as a program, because runc would take the place of a version with known faults.
+    const settings = { "default-runtime": engine, runtimes: { crun: { path: locateProgram("crun") } } };
+    const options = engine === "docker" ? { dockerd: [HOST] } : { settings };
     const lab = cleanup.use(await TestLab.up(`by${engine}`, subnet, { names: [HOST], ...options }));
     const subject = new Subject(lab, engine);
     await subject.#prepare();

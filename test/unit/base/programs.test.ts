@@ -8,6 +8,7 @@ import { after, test } from "node:test";
 import { components, isInRange } from "../../../packaging/components.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { fileIdentity, locateProgram, programVersion } from "../../../src/base/process/programs.ts";
+import { systemClock } from "../../../src/base/time/clock.ts";
 import { nftLibraryFiles } from "../../../src/kernel/netfilter/nft-library.ts";
 import { containerdEnvironment } from "../../../src/runtime/containerd/config.ts";
 import { findRuntimes } from "../../../src/runtime/oci.ts";
@@ -84,6 +85,18 @@ test("a copy follows the host's upgrades and downgrades at one path, and outlast
   script(join(release, "runc"), "echo runc version 1.20.0");
   assert.equal(whose(copy.path()), "release");
   assert.equal(programVersion(path), "1.20.0", "running shims get the release's");
+});
+
+test("the host's crun is not adopted while it has known faults, and an earlier copy of such a version is given up", () => {
+  const { host } = given({ runc: "", crun: "crun version 1.28" }, { crun: "crun version 1.29" });
+  const earlier = copyIn(host, "crun").path() ?? "";
+  const minVersion = findRuntimes("crun")[0]?.minVersion;
+  const copy = new PrivateCopy(join(host, "../copies"), ["crun"], nullLogger, systemClock, minVersion);
+  for (const version of ["1.29", "1.30.1", "1.31", "1.32"]) {
+    script(join(host, "crun"), `echo crun version ${version}`);
+    const expected = version === "1.32" ? version : "1.28";
+    assert.deepEqual([programVersion(copy.path() ?? ""), programVersion(earlier)], [expected, expected], version);
+  }
 });
 
 test("a copy that needs a removed file, or that cannot be made, gives way to the release's program", () => {

@@ -13,7 +13,7 @@ import { dockerSetupProblems, ignoredKeys } from "../../../src/daemon/docker-set
 import { reload } from "../../../src/daemon/reload.ts";
 import { type DaemonConfig, helpText, readSettings } from "../../../src/daemon/settings.ts";
 import { type Setting, settings } from "../../../src/daemon/settings-table.ts";
-import { runtimeWrapper } from "../../../src/runtime/oci.ts";
+import { runtimeWrapper } from "../../../src/runtime/oci-wrapper.ts";
 import { flags } from "../../support/flags.ts";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
@@ -171,7 +171,7 @@ test("runtimes as their installers write them", () => {
   const echo = withFile({ runtimes: { echo: { path: "echo", runtimeArgs: ["--root", "it's $HOME"] } } }).ociRuntimes.at(
     -1,
   );
-  const called = runtimeWrapper(join(program, "..", "oci"), false)(echo ?? assert.fail());
+  const called = runtimeWrapper(join(program, "..", "oci"), false, "")(echo ?? assert.fail());
   assert.equal(execFileSync(called.path, ["create"], { encoding: "utf8" }), "--root it's $HOME create\n");
 });
 

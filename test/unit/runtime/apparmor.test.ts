@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { AppArmor, profileOf, profileText } from "../../../src/runtime/apparmor.ts";
 import { nullLogger } from "../../../src/base/log.ts";
+import { AppArmor, profileOf, profileText } from "../../../src/runtime/apparmor.ts";
 
 const there = { enabled: true, profile: "skein-default", missing: "" };
 const absent = { enabled: false, profile: "", missing: "no AppArmor" };
@@ -24,6 +24,16 @@ test("the profile includes only the AppArmor files that the host has", () => {
     profileText("engine", () => false),
     /^\n@\{PROC\}=\/proc\/\n[\s\S]*peer="engine",/,
   );
+});
+
+test("the profile lets a stacked exec be signalled and traced, and denies vsock and obsolete sockets", () => {
+  const lines = profileText("unconfined", () => true).split(/\n */);
+  for (const rule of [
+    'signal (send,receive) peer="skein-default//&unconfined",',
+    'ptrace (trace,tracedby,read,readby) peer="skein-default//&unconfined",',
+    ...["alg", "vsock", "ax25", "caif"].map((family) => `deny network ${family},`),
+  ])
+    assert.ok(lines.includes(rule), rule);
 });
 
 const engine = new AppArmor(nullLogger);

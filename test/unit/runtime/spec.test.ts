@@ -173,6 +173,28 @@ test("seccomp: namespaces are for CAP_SYS_ADMIN, clone3 answers ENOSYS", () => {
   assert.ok(!admin.syscalls.some((rule) => rule.action === "SCMP_ACT_ERRNO"));
 });
 
+test("seccomp: no socket family is allowed that is unconfined, obsolete or unknown", () => {
+  const { syscalls } = defaultSeccomp(defaultCapabilities, "x64");
+  const allows = (call: string, family: number) =>
+    syscalls.some(
+      ({ names, args = [] }) =>
+        names.includes(call) &&
+        args.every(({ op, value }) => (op === "SCMP_CMP_LT" ? family < value : family === value)),
+    );
+  const families = Array.from({ length: 48 }, (_, family) => family);
+  const denied = families.filter((family) => !allows("socket", family));
+  assert.deepEqual(denied, [3, 4, 5, 6, 11, 12, 19, 20, 23, 25, 34, 37, 38, 40, 46, 47]);
+  assert.deepEqual(
+    families.filter((family) => allows("socketpair", family)),
+    [1, 30],
+  );
+});
+
+test("a tmpfs cannot be filled by the runtime", () => {
+  const mount = { type: "tmpfs" as const, source: "", target: "/t", readonly: false, options: ["tmpcopyup"] };
+  assert.throws(() => ociSpec(spec({ mounts: [mount] }), around), /invalid tmpfs option "tmpcopyup"/);
+});
+
 test("seccomp: a kernel without x32 gets the same rules for x86-64 and i386", () => {
   const full = defaultSeccomp(defaultCapabilities, "x64");
   assert.ok(full.architectures.includes("SCMP_ARCH_X32"));

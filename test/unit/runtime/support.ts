@@ -7,6 +7,7 @@ import type { Readable } from "node:stream";
 import { promisify } from "node:util";
 import { pack } from "tar-stream";
 import { nullLogger } from "../../../src/base/log.ts";
+import { locateProgram } from "../../../src/base/process/programs.ts";
 import { findRuntimes } from "../../../src/runtime/oci.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import type {
@@ -20,7 +21,7 @@ import { outside } from "../../support/external-resources.ts";
 import { busyboxPath } from "../../support/programs.ts";
 
 const applets =
-  "sh true false echo cat sleep id env hostname ls mount grep sed head dd stty rm mkdir wc ps tr yes kill pwd ip test uname od touch cut";
+  "sh true false echo cat sleep id env hostname ls mount grep sed head dd stty rm mkdir wc ps tr yes kill pwd ip test uname od touch cut stat ln readlink";
 
 /** The libraries a dynamically linked program needs, its loader among them. */
 function librariesOf(program: string): string[] {
@@ -46,6 +47,11 @@ export function busyboxTar(extra: Record<string, string> = {}): Readable {
   tar.finalize();
   return tar as unknown as Readable;
 }
+
+/** The options that make this runtime the default one. crun is named as a program, so that it runs in any version. */
+export const runningOn = (name: string): Partial<RuntimeOptions> => ({
+  ociRuntimes: findRuntimes(name, undefined, [{ name: "crun", path: locateProgram("crun") ?? "crun" }]),
+});
 
 /** Wraps the OCI runtimes so that these commands return `seconds` late. */
 export function slowOci(commands: readonly string[], seconds: number): Disposable {

@@ -20,14 +20,15 @@ const left = () =>
 before(async () => {
   writeFileSync("/sys/fs/cgroup/cgroup.subtree_control", "+cpu +io +memory +pids");
   host = await SystemdHost.make("10.185.0.0/24", { trees: tmpdir(), packages: "crun" });
-  await host.settings(driver);
+  // A crun that is named runs in any version.
+  await host.settings({ ...driver, runtimes: { crun: { path: "/usr/lib/skein/current/programs/crun" } } });
 });
 after(() => host?.[Symbol.asyncDispose]());
 
 test("docker info reports the driver, the version and the runtimes", async () => {
   const format =
     "{{.CgroupDriver}} {{.CgroupVersion}} {{.DefaultRuntime}} {{.MemoryLimit}} {{.CPUCfsQuota}} {{.PidsLimit}}";
-  assert.equal(await sh(`docker info -f '${format}'`), "systemd 2 crun true true true");
+  assert.equal(await sh(`docker info -f '${format}'`), "systemd 2 runc true true true");
 });
 
 for (const runtime of ["crun", "runc"]) {

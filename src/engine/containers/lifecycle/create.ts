@@ -15,7 +15,7 @@ import { awaitNetworkFs } from "../../../kernel/mounts/network-fs.ts";
 import { cgroupVersion } from "../../../kernel/process/cgroup.ts";
 import type { NetworkSpec } from "../../../network/types.ts";
 import { checkParent } from "../../../runtime/cgroups.ts";
-import { runtimeNamed } from "../../../runtime/oci.ts";
+import { MIN_CRUN, recordedRuntime } from "../../../runtime/oci.ts";
 import type { Image } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
 import type { ContainerDefaults } from "../../defaults.ts";
@@ -144,9 +144,10 @@ export async function configure(
   const misplaced = !request.task && labelOfGroup(request.config.Labels, "skein.policy");
   if (misplaced) throw invalid(`${misplaced} is a service label: policy is not enforced for standalone containers`);
   checkParent(ctx.runtime.cgroupDriver, requested.CgroupParent);
-  requested.Runtime ||= runtimeNamed(ctx.runtime.ociRuntimes, "").name;
-  runtimeNamed(ctx.runtime.ociRuntimes, requested.Runtime);
+  requested.Runtime = recordedRuntime(ctx.runtime.ociRuntimes, completed.Runtime);
   const { host: hostConfig, warnings } = discardUnsupported(requested);
+  if (completed.Runtime && completed.Runtime !== requested.Runtime)
+    warnings.push(`crun before ${MIN_CRUN} has security faults, so this container runs on ${requested.Runtime}`);
   const pidDonor = joined(hostConfig.PidMode);
   if (pidDonor !== undefined && !ctx.registry.find(pidDonor)) throw invalid(`No such container: ${pidDonor}`);
   config.WorkingDir &&= posix.resolve(config.WorkingDir);

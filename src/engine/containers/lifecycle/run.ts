@@ -10,32 +10,33 @@
 import { orAbort } from "../../../base/async.ts";
 import { conflict, messageOf, SkeinError } from "../../../base/errors.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
-import type { ExitStatus, StartedProcess } from "../../../runtime/types.ts";
 import { scanCdi } from "../../../runtime/cdi/registry.ts";
-import { resolveDeviceRequests } from "../config/device-requests.ts";
+import { recordedRuntime } from "../../../runtime/oci.ts";
+import type { ExitStatus, StartedProcess } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
-import { LogWriteBuffer } from "../../logs/write-buffer.ts";
-import { parseRfc3339, rfc3339Nano } from "../../time.ts";
-import { mountVolumes, emitVolumeEvents, unmountVolumes } from "../files/volume-mounts.ts";
-import { openParts } from "../files/volume-subpath.ts";
-import { emitContainer } from "../event-attributes.ts";
-import { awaitsCopyUp, copyUp } from "../files/copyup.ts";
-import { provideSources } from "../files/binds.ts";
-import type { Container, ContainerRun } from "../../store/container.ts";
-import { ipcOf, pidOf, withSharedNamespaces } from "../config/shared-namespaces.ts";
-import { updateEtc } from "../network/etc-files.ts";
-import { startExitCode } from "../io/exec.ts";
 import { Backpressure } from "../../logs/backpressure.ts";
+import { LogWriteBuffer } from "../../logs/write-buffer.ts";
+import type { Container, ContainerRun } from "../../store/container.ts";
 import { HealthMonitor, probeCommand } from "../../store/container-health.ts";
+import { next } from "../../store/container-states.ts";
+import { parseRfc3339, rfc3339Nano } from "../../time.ts";
+import { resolveDeviceRequests } from "../config/device-requests.ts";
+import { ipcOf, pidOf, withSharedNamespaces } from "../config/shared-namespaces.ts";
+import { runtimeSpec } from "../config/spec.ts";
+import { emitContainer } from "../event-attributes.ts";
+import { provideSources } from "../files/binds.ts";
+import { awaitsCopyUp, copyUp } from "../files/copyup.ts";
+import { checkPropagation } from "../files/propagation.ts";
+import { emitVolumeEvents, mountVolumes, unmountVolumes } from "../files/volume-mounts.ts";
+import { openParts } from "../files/volume-subpath.ts";
+import { startExitCode } from "../io/exec.ts";
+import { updateEtc } from "../network/etc-files.ts";
 import { linkEnv, linkersOf } from "../network/links.ts";
 import { administers, delegateNetwork, hostNames } from "../network/network-owner.ts";
 import { joinNetworks, leaveNetworks } from "../network/networking.ts";
 import { runProbe } from "./probe.ts";
-import { checkPropagation } from "../files/propagation.ts";
 import { removeNow } from "./remove.ts";
 import { restartDelay, restarts } from "./restart-policy.ts";
-import { runtimeSpec } from "../config/spec.ts";
-import { next } from "../../store/container-states.ts";
 import { cancelRestart } from "./stop.ts";
 
 /** A runtime that hangs delays `inspect` by no more than this. */
@@ -71,6 +72,7 @@ export async function startNow(
   let process: StartedProcess;
   let mounted = false;
   try {
+    record.hostConfig.Runtime &&= recordedRuntime(ctx.runtime.ociRuntimes, record.hostConfig.Runtime);
     const requests = record.hostConfig.DeviceRequests;
     const cdiEdits =
       requests.length > 0 ? resolveDeviceRequests(requests, await scanCdi(ctx.defaults.cdiSpecDirs)) : undefined;
