@@ -85,13 +85,38 @@ test("it prefers a private network, but only one that connects the hosts", async
   await onAll("ip address flush dev eth0 to 203.0.113.0/24");
 });
 
+const rulesFor = (host: string, firewall: string, output: string) =>
+  new RegExp(`^On ${host}, with ${firewall}:\\n((?: .*\\n)+)`, "m").exec(output)?.[1] ?? assert.fail(output);
+
+test("it leaves Tailscale's interface alone unless nothing else connects the hosts, and then encrypts only once", async () => {
+  // A macvlan stands in for the tunnel. Each interface must respond to ARP only for its own address.
+  for (const [index, server] of servers.entries())
+    await server.run(`set -e; sysctl -qw net.ipv4.conf.all.arp_ignore=1
+      ip link add tailscale0 link eth0 mtu 1280 up type macvlan mode bridge
+      ip address add 100.64.0.${index + 1}/24 dev tailscale0`);
+  assert.doesNotMatch(await laptop.run(`${ADD} --dry-run`), /100\.64|VPN/);
+  await third.run(`ip route add blackhole ${second.address}`);
+  assert.match(await laptop.run(`${ADD} --dry-run`), /100\.64\.0\.3 \(tailscale0\).*uses a VPN.*not encrypt it again/s);
+  await third.run(`ip route delete blackhole ${second.address}`);
+  await onAll("ip link delete tailscale0; sysctl -qw net.ipv4.conf.all.arp_ignore=0");
+});
+
+test("the printed rules open the ports in an INPUT chain that ends in a rejection", async () => {
+  await third.run(`set -e; iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT
+    iptables -A INPUT -p tcp --dport 22 -j ACCEPT; iptables -A INPUT -j REJECT --reject-with icmp-host-prohibited`);
+  const output = await refused(`${ADD} --dry-run`, /one cannot reach three/);
+  await third.run(`set -e\n${rulesFor("three", "iptables", output)}`);
+  await laptop.run(`${ADD} --dry-run`);
+  await third.run("iptables -F INPUT; ip6tables -F INPUT");
+});
+
 test("a blocked port stops it, and the printed rules open it to the swarm only", async () => {
   await third.run(
     "sed -i s/IPV6=yes/IPV6=no/ /etc/default/ufw; ufw logging off; ufw allow 22/tcp && ufw allow 7946/udp && ufw --force enable",
   );
   const output = await refused(`${ADD} --yes`, /one cannot reach three at \S+ on 2377\/tcp, 7946\/tcp, 4789\/udp/);
   await assertBlank();
-  await third.run(`set -e\n${/With ufw:\n(.*?)\nIf ufw/s.exec(output)?.[1]}`);
+  await third.run(`set -e\n${rulesFor("three", "ufw", output)}`);
   await laptop.run(`${ADD} --dry-run`);
   assert.equal((await laptop.attempt("timeout 2 bash -c 'true >/dev/tcp/three/2377'")).code, 124);
 });

@@ -4,6 +4,7 @@ import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
+import { firewallCommands } from "../../src/base/net/firewall-advice.ts";
 import { startDetached } from "../../src/base/process/process.ts";
 import { inside } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
@@ -127,4 +128,13 @@ test("a rich rule of firewalld restricts the published port that it names", asyn
   await allow("10.193.4.0/24");
   await eventually("the port is open to this client", () => answers(5432));
   assert.doesNotMatch(await lab.ok("host", "info", "--format", "{{.Warnings}}"), /cannot be evaluated|failed to apply/);
+});
+
+test("firewalld accepts the commands that open the swarm's ports, and admits the nodes before it denies others", async () => {
+  const opening = { tcp: [2377], udp: [4789], esp: true, sources: ["192.0.2.1", "192.0.2.2"], isExclusive: true };
+  await sh(`sudo() { "$@"; }\n${firewallCommands({ kind: "firewalld" }, opening).join("\n")}`);
+  assert.match(
+    await sh("nft list table inet firewalld"),
+    /saddr 192\.0\.2\.2 tcp dport 2377 .*accept.*\ttcp dport 2377 drop/s,
+  );
 });

@@ -8,6 +8,8 @@ export interface FirewallChain {
   readonly name: string;
   /** Whether it is a base chain of the input hook that has rules or drops by default. */
   readonly filtersInput: boolean;
+  /** Whether iptables is known not to handle it, although it may have the name of one of its chains. */
+  readonly isNative?: boolean;
 }
 
 export type HostFirewall =
@@ -36,7 +38,7 @@ export function hostFirewalls(chains: readonly FirewallChain[]): HostFirewall[] 
   const filtering = chains.filter(
     ({ filtersInput, table }) => filtersInput && !/^(skein.*|operator|firewalld)$/.test(table),
   );
-  const isIptables = (chain: FirewallChain) => isIptablesTable(chain) && chain.name === "INPUT";
+  const isIptables = (chain: FirewallChain) => isIptablesTable(chain) && chain.name === "INPUT" && !chain.isNative;
   const found: HostFirewall[] = [];
   if (hasUfw) found.push({ kind: "ufw" });
   if (hasFirewalld) found.push({ kind: "firewalld" });
@@ -44,7 +46,7 @@ export function hostFirewalls(chains: readonly FirewallChain[]): HostFirewall[] 
   for (const chain of filtering) {
     const { family, table, name } = chain;
     // iptables' other tables also have a chain INPUT. nft has no way to quote an unusual name.
-    const isNative = !(/^ip6?$/.test(family) && name === "INPUT");
+    const isNative = /^ip6?$/.test(family) && name === "INPUT" ? table === "filter" && chain.isNative : true;
     if (isNative && /^(ip6?|inet) [\w./-]+ [\w./-]+$/.test(`${family} ${table} ${name}`))
       found.push({ kind: "nftables", family, table, chain: name });
   }

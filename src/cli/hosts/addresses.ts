@@ -1,6 +1,5 @@
-/** Chooses the hosts' addresses from what the probes observed, and writes firewall rules. This file does no I/O. */
+/** Chooses the hosts' addresses from what the probes observed. This file does no I/O. */
 
-import { WIREGUARD_PORT } from "../../base/net/port-probe.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";
 import type { HostSession } from "./session.ts";
 
@@ -14,6 +13,8 @@ export interface ProbePeer {
   readonly session: HostSession | undefined;
   /** The candidates. It is one if the peer is a node, or if the user has chosen it. */
   readonly addresses: readonly string[];
+  /** Those of its addresses that are on the interface of a VPN. */
+  readonly vpnAddresses?: readonly string[];
   /** The ports that it is about to use. A temporary listener reports what arrives there. */
   readonly newPorts: readonly string[];
   /** The TCP ports that it serves already. */
@@ -42,7 +43,7 @@ export const sshPortsOf = ({ session }: ProbePeer): string[] => (session ? [`${s
 /**
  * Each address of the first peer stands for a network, in which the others have the address from which they send to it.
  * The best network is one on which probes arrive between all peers. If firewalls let none through, the SSH ports show
- * for which network to write rules.
+ * for which network to write rules. Among equals a VPN comes last, because it costs MTU and can fail by itself.
  */
 export function chooseLayout(peers: readonly ProbePeer[], results: ProbeResults): AddressLayout | undefined {
   const layouts = (peers[0]?.addresses ?? []).flatMap((anchor) => {
@@ -65,25 +66,22 @@ export function chooseLayout(peers: readonly ProbePeer[], results: ProbeResults)
     );
     const doubt = paths.reduce((most, path) => Math.max(most, path.doubt), 0);
     const blocked = paths.filter(({ ports }) => ports.length > 0);
-    return { addresses, blocked, doubt, isPublic: addresses.some(isPublicAddress), isIpv6: anchor.includes(":") };
+    const isVpn = peers.some(({ vpnAddresses }, index) => vpnAddresses?.includes(addresses[index] ?? ""));
+    return {
+      addresses,
+      blocked,
+      doubt,
+      isVpn,
+      isPublic: addresses.some(isPublicAddress),
+      isIpv6: anchor.includes(":"),
+    };
   });
   return layouts.toSorted(
     (a, b) =>
-      a.doubt - b.doubt || +a.isPublic - +b.isPublic || +a.isIpv6 - +b.isIpv6 || a.blocked.length - b.blocked.length,
+      a.doubt - b.doubt ||
+      +a.isVpn - +b.isVpn ||
+      +a.isPublic - +b.isPublic ||
+      +a.isIpv6 - +b.isIpv6 ||
+      a.blocked.length - b.blocked.length,
   )[0];
-}
-
-/** The rules are prepended, so that those of a later host precede the denials. */
-export function firewallRules(addresses: readonly string[], dataPort: number): string {
-  const tcp = `${MANAGER_PORT},7946`;
-  const udp = `${dataPort},7946,${WIREGUARD_PORT}`;
-  return `Admit only the swarm's hosts to TCP ${tcp}, UDP ${udp} and ESP, on every host and in your provider's firewall. With ufw:
-  for host in ${addresses.join(" ")}; do
-    sudo ufw prepend allow proto tcp from $host to any port ${tcp}
-    sudo ufw prepend allow proto udp from $host to any port ${udp}
-    sudo ufw prepend allow proto esp from $host
-  done
-  sudo ufw deny proto tcp to any port ${tcp}
-  sudo ufw deny proto udp to any port ${udp}
-If ufw is inactive, allow your SSH port before you run ufw enable.`;
 }

@@ -18,6 +18,8 @@ export interface EncryptionFacts {
   readonly given: DefaultEncryption | undefined;
   readonly isNewSwarm: boolean;
   readonly hasPublicAddress: boolean;
+  /** Whether the address of each host is on an interface that encrypts. */
+  readonly isEncryptedBelow?: boolean;
   /** Why WireGuard was not seen to work. */
   readonly problems: readonly string[];
 }
@@ -30,7 +32,8 @@ export interface EncryptionChoice {
 }
 
 export function chooseDefaultEncryption(facts: EncryptionFacts): EncryptionChoice {
-  const { given, isNewSwarm, hasPublicAddress, problems } = facts;
+  const { given, isNewSwarm, hasPublicAddress, isEncryptedBelow, problems } = facts;
+  if (!given && isEncryptedBelow) return { encryption: "none", reasons: [], refusals: [] };
   if (given === "none" || problems.length === 0) return { encryption: given ?? "wireguard", reasons: [], refusals: [] };
   if (!given && !hasPublicAddress) return { encryption: "none", reasons: problems, refusals: [] };
   const why = !isNewSwarm

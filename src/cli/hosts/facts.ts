@@ -2,6 +2,7 @@
 import { invalid, messageOf } from "../../base/errors.ts";
 import { parseCidr, type Subnet } from "../../base/net/address.ts";
 import { defaultEncryptions } from "../../base/net/default-encryption.ts";
+import { FIREWALL_SURVEY, parseFirewalls } from "./firewalls.ts";
 import type { HostSession, HostSessions } from "./session.ts";
 import { type HostEngine, readHostEngine } from "./swarm.ts";
 
@@ -38,12 +39,30 @@ for path in /usr/lib /var/tmp "$(ls -d /var/lib/skein || echo /var/lib)"; do
   echo "free $path $(df -Pk "$path" | tail -n 1 | tr -s ' ' | cut -d ' ' -f 4)"
 done
 ip -o address show up scope global | grep -v temporary | sed 's/^/address /'
+for kind in wireguard tun; do ip -o link show type $kind | sed "s/^/link $kind /"; done
+${FIREWALL_SURVEY}
 ip -o -4 route show | sed 's/^/route /'
 ss -Hlntu | sed 's/^/socket /'
 echo "groups $(id -nG "$SUDO_USER")"`;
 
 const ownInterface = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|veth-ingress)$/;
 const architectures: Record<string, string> = { "x86_64 64": "amd64", "aarch64 64": "arm64" };
+
+export interface VpnInterface {
+  readonly address: string;
+  readonly device: string;
+  /** Undefined for other VPNs, of which it is unknown whether they encrypt. */
+  readonly protocol: "WireGuard" | "Tailscale" | undefined;
+}
+
+/** An address does not show a VPN: providers and carriers also use Tailscale's range, 100.64.0.0/10. */
+function vpnInterfaces(addresses: readonly string[][], links: readonly string[][]): VpnInterface[] {
+  return addresses.flatMap(([, device = "", , cidr = ""]) => {
+    const [kind] = links.find(([, , name]) => name?.replace(/@.*|:$/, "") === device) ?? [];
+    const protocol = kind === "wireguard" ? "WireGuard" : /^tailscale\d*$/.test(device) ? "Tailscale" : undefined;
+    return kind || protocol ? { address: cidr.replace(/\/\d+$/, ""), device, protocol } : [];
+  });
+}
 
 export function parseSurvey(output: string) {
   const lines = output.split("\n").map((line) => line.trim().split(/\s+/));
@@ -79,6 +98,8 @@ export function parseSurvey(output: string) {
     defaultEncryption: defaultEncryptions.find((name) => name === first("encryption")),
     freeBytes: all("free").map(([path = "", kib]) => ({ path, bytes: Number(kib) * 1024 })),
     addresses: addresses.map((cidr) => cidr.replace(/\/\d+$/, "")),
+    vpns: vpnInterfaces(all("address"), all("link")),
+    firewalls: parseFirewalls(all),
     /** The IPv4 ranges that it reaches without its default route. */
     ranges,
     /** Such as "7946/tcp". */

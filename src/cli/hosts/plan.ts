@@ -6,9 +6,10 @@ import { WIREGUARD_PORT } from "../../base/net/port-probe.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";
 import { count, shown } from "../../base/text.ts";
 import { table } from "../show/table.ts";
-import { firewallRules, MANAGER_PORT, swarmPorts } from "./addresses.ts";
+import { MANAGER_PORT, swarmPorts } from "./addresses.ts";
 import { isMember, needsPackage, overlapsOf, overlayPools } from "./checks.ts";
-import type { SurveyedHost } from "./facts.ts";
+import type { SurveyedHost, VpnInterface } from "./facts.ts";
+import { firewallRules } from "./firewalls.ts";
 import type { ExistingSwarm } from "./swarm.ts";
 
 export interface RoleFlags {
@@ -35,6 +36,8 @@ export interface SetupPlan {
   readonly encryption: DefaultEncryption;
   /** Why a new swarm cannot use WireGuard. */
   readonly wireguardProblems?: readonly string[];
+  /** Whether the addresses are those of a VPN, although neither the user nor an existing swarm has chosen it. */
+  readonly isVpnFallback?: boolean;
 }
 
 export const dataPortOf = (swarm: ExistingSwarm | undefined): number => swarm?.dataPort || 4789;
@@ -98,10 +101,43 @@ export const nodeAddresses = ({ swarm, hosts }: Pick<SetupPlan, "swarm" | "hosts
   ...new Set([...(swarm?.nodes ?? []), ...hosts].flatMap(({ address }) => canonicalIp(address) ?? [])),
 ];
 
+export const vpnOf = ({ host, address }: PlannedHost): VpnInterface | undefined =>
+  host.vpns.find((vpn) => vpn.address === address);
+
+export const isOnEncryptingVpn = (hosts: readonly PlannedHost[]): boolean =>
+  hosts.every((host) => vpnOf(host)?.protocol);
+
+export function firewallAdvice(plan: Pick<SetupPlan, "swarm" | "hosts">): string {
+  const hosts = plan.hosts.map(({ host }) => host);
+  const unlisted = plan.swarm?.nodes.filter(({ id }) => !hosts.some(({ engine }) => engine?.nodeId === id)) ?? [];
+  return firewallRules(
+    hosts,
+    unlisted.map(({ name }) => name),
+    nodeAddresses(plan),
+    dataPortOf(plan.swarm),
+  );
+}
+
+function vpnNotes({ hosts, isVpnFallback }: SetupPlan): string[] {
+  const notes: string[] = [];
+  if (isVpnFallback)
+    notes.push(
+      "The swarm uses a VPN, because no other network was seen to connect the hosts on its ports. To use another, " +
+        "give a host's address there with --advertise-addr HOST=ADDRESS.",
+    );
+  if (hosts.some((host) => vpnOf(host)?.protocol === "Tailscale"))
+    notes.push("Disable Tailscale's key expiry for these hosts: a node whose key expires loses the swarm.");
+  return notes;
+}
+
 function encryptionNote(plan: SetupPlan): string {
   const { encryption, wireguardProblems = [] } = plan;
   if (encryption === "wireguard")
     return `New overlay networks are encrypted with WireGuard, on UDP port ${WIREGUARD_PORT}.`;
+  if (isOnEncryptingVpn(plan.hosts) && !(plan.swarm && nodeAddresses(plan).some(isPublicAddress))) {
+    const protocols = new Set(plan.hosts.map((host) => vpnOf(host)?.protocol));
+    return `The hosts' interfaces encrypt their traffic with ${[...protocols].join(" and ")}, so overlay networks do not encrypt it again.`;
+  }
   const where = nodeAddresses(plan).some(isPublicAddress) ? ", although the swarm uses public addresses" : "";
   const why = wireguardProblems.length > 0 ? `, because ${shown(wireguardProblems)}` : "";
   return `Traffic between the hosts' containers is unencrypted by default${where}${why}. To change that later, run: skein swarm encryption wireguard`;
@@ -134,9 +170,8 @@ function planNotes(plan: SetupPlan): string[] {
         "a supported release in /usr/local/bin; Skein then uses that.",
     );
   if (taking("create swarm", "join").length === 0) return notes;
-  notes.push(encryptionNote(plan));
-  if (nodeAddresses(plan).some(isPublicAddress))
-    notes.push(`No firewall is changed. ${firewallRules(nodeAddresses(plan), dataPortOf(swarm))}`);
+  notes.push(...vpnNotes(plan), encryptionNote(plan));
+  if (nodeAddresses(plan).some(isPublicAddress)) notes.push(`No firewall is changed. ${firewallAdvice(plan)}`);
   return notes;
 }
 
@@ -145,13 +180,12 @@ export function setupPlanText(plan: SetupPlan): string {
   const heading = swarm
     ? `Swarm: ${swarm.id}, with ${count(swarm.nodes.length, "node")}`
     : "Swarm: a new one. To extend a swarm instead, list one of its hosts too, or use --context.";
-  const rows = hosts.map(({ host, isManager, address, steps }) => [
-    host.name,
-    host.session.login,
-    isManager ? "manager" : "worker",
-    `${address} (${isPublicAddress(address) ? "public" : "private"})`,
-    steps.join(", ") || "none",
-  ]);
+  const rows = hosts.map((planned) => {
+    const { host, isManager, address, steps } = planned;
+    const network = vpnOf(planned)?.device ?? (isPublicAddress(address) ? "public" : "private");
+    const role = isManager ? "manager" : "worker";
+    return [host.name, host.session.login, role, `${address} (${network})`, steps.join(", ") || "none"];
+  });
   const notes = planNotes(plan).map((note) => `${note}\n`);
   return `${heading}\n\n${table(["HOST", "LOGIN", "ROLE", "ADDRESS", "STEPS"], rows)}\n${notes.join("")}`;
 }

@@ -5,7 +5,7 @@ import { splitHostPort } from "../../base/net/host-port.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";
 import type { EngineFlags } from "../engine-selection.ts";
 import { writeStderr } from "../output.ts";
-import { chooseLayout, firewallRules, type ProbePeer } from "./addresses.ts";
+import { chooseLayout, type ProbePeer } from "./addresses.ts";
 import {
   bridgeProblems,
   clockProblems,
@@ -21,13 +21,15 @@ import { chooseDefaultEncryption, wireguardPort, wireguardProblems } from "./enc
 import { measureClock, refuseProblems, type SurveyedHost } from "./facts.ts";
 import { managerLogin } from "./find-swarm.ts";
 import {
-  dataPortOf,
+  firewallAdvice,
+  isOnEncryptingVpn,
   newPortsOf,
   nodeAddresses,
   type PlannedHost,
   planHosts,
   type RoleFlags,
   type SetupPlan,
+  vpnOf,
 } from "./plan.ts";
 import { probePeers } from "./probe.ts";
 import type { HostSessions } from "./session.ts";
@@ -78,12 +80,13 @@ async function peersOf(
     peers.push({ name: node.name, session, addresses: [node.address], newPorts: [], servedPorts: servedPorts(node) });
   }
   for (const planned of hosts.toSorted((a, b) => +!a.address - +!b.address)) {
-    const { name, session, addresses, engine } = planned.host;
+    const { name, session, addresses, vpns, engine } = planned.host;
     peers.push({
       name,
       session,
       planned,
       addresses: planned.address ? [planned.address] : addresses,
+      vpnAddresses: vpns.map(({ address }) => address),
       newPorts: [...newPortsOf(planned, swarm), ...(probesWireguard && !isMember(planned.host) ? [wireguardPort] : [])],
       servedPorts: servedPorts(swarm?.nodes.find(({ id }) => id === engine?.nodeId)),
     });
@@ -158,12 +161,11 @@ export async function planSetup(
     given,
     isNewSwarm: !swarm,
     hasPublicAddress: nodeAddresses(plan).some(isPublicAddress),
+    isEncryptedBelow: isOnEncryptingVpn(plan.hosts),
     problems: [...hostProblems, ...closedToWireguard],
   });
   if (blocked.length > 0 || (refusals.length > 0 && closedToWireguard.length > 0))
-    writeStderr(
-      `${firewallRules(nodeAddresses(plan), dataPortOf(swarm))}\nFor another network, or behind NAT, ${otherAddresses}.\n\n`,
-    );
+    writeStderr(`${firewallAdvice(plan)}\nFor another network, or behind NAT, ${otherAddresses}.\n\n`);
   refuseProblems([
     ...unlessIgnored(flags, "ports", blocked),
     ...unlessIgnored(
@@ -173,5 +175,6 @@ export async function planSetup(
     ),
     ...refusals,
   ]);
-  return { ...plan, encryption, wireguardProblems: reasons };
+  const isVpnFallback = !swarm && roles.every(({ address }) => !address) && plan.hosts.some(vpnOf);
+  return { ...plan, encryption, wireguardProblems: reasons, isVpnFallback };
 }

@@ -137,11 +137,11 @@ test("the plan warns of root access and old runtimes, and of public addresses if
       ...(address.startsWith("203")
         ? { encryption: "wireguard" }
         : { encryption: "none", wireguardProblems: ["no module"] }),
-      hosts: planHosts([hostOf("a")], undefined, { advertiseAddr: [`a=${address}`] }),
+      hosts: planHosts([hostOf("a", "firewall ufw")], undefined, { advertiseAddr: [`a=${address}`] }),
     });
   assert.match(
     textAt("203.0.113.1"),
-    /root access.*bundled containerd comes.*upstream support.*encrypted with WireGuard.*for host in 203\.0\.113\.1;/s,
+    /root access.*bundled containerd comes.*upstream support.*encrypted with WireGuard.*allow proto tcp from 203\.0\.113\.1 /s,
   );
   assert.doesNotMatch(textAt("192.168.0.1"), /ufw/);
   assert.match(textAt("192.168.0.1"), /is unencrypted by default, because no module\./);
