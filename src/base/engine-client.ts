@@ -7,11 +7,11 @@ import { type Duplex, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import type { ConnectionOptions } from "node:tls";
 import { orAbort } from "./async.ts";
+import { checkJsonValues, readLimited } from "./budget.ts";
 import { isObject, parseJsonIfValid } from "./collections/object.ts";
 import { codeOfStatus, errnoOf, invalid, messageOf, SkeinError, unavailable } from "./errors.ts";
 import { formatHostPort, splitHostPort } from "./net/host-port.ts";
 import { SshAgent } from "./net/ssh.ts";
-import { readLimited, checkJsonValues } from "./budget.ts";
 
 export const LOCAL_SOCKET = "/run/skein/docker.sock";
 /** Generous, because an engine with a thousand containers may respond slowly. */
@@ -189,6 +189,15 @@ export const engineRequest = (target: EngineAddress, path: string): Promise<unkn
 
 /** Streams newline-delimited JSON until the response ends or the signal aborts. */
 export async function* lines(target: EngineAddress, path: string, signal: AbortSignal): AsyncGenerator<unknown> {
+  for await (const documents of lineBatches(target, path, signal)) yield* documents;
+}
+
+/** Like `lines`, but yields the documents that arrive together at once. */
+export async function* lineBatches(
+  target: EngineAddress,
+  path: string,
+  signal: AbortSignal,
+): AsyncGenerator<unknown[]> {
   const response = (await sendRequest(target, { path, signal })).setEncoding("utf8");
   let rest = "";
   try {
@@ -197,10 +206,12 @@ export async function* lines(target: EngineAddress, path: string, signal: AbortS
       found[0] = rest + found[0];
       rest = found.pop() ?? "";
       if (rest.length > responseLimit(target)) throw invalid(tooLarge(target));
+      const documents: unknown[] = [];
       for (const line of found) {
         if ("node" in target) checkJsonValues(Buffer.from(line), MAX_LISTING_VALUES);
-        if (line.trim() !== "") yield JSON.parse(line);
+        if (line.trim() !== "") documents.push(JSON.parse(line));
       }
+      yield documents;
     }
   } catch (error) {
     if (!signal.aborted) throw unreachable(target, error);

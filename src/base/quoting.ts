@@ -2,11 +2,11 @@
 
 /** Control characters, line separators, and the characters that reorder the text around them. */
 const controls = /[\p{Cc}\p{Zl}\p{Zp}\u202a-\u202e\u2066-\u2069]/gu;
+const controlsInText = new RegExp(`[${controls.source}--[\\n\\t]]`, "gv");
 const unicodeEscape = (char: string): string => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`;
 
 /** Escapes control characters except line feeds and tabs. The escapes are JSON's, so a document keeps its value. */
-export const printableText = (text: string): string =>
-  text.replace(controls, (char) => (char === "\n" || char === "\t" ? char : unicodeEscape(char)));
+export const printableText = (text: string): string => text.replace(controlsInText, unicodeEscape);
 
 /** Escapes all control characters, for a value that must stay within its line. */
 export const printableLine = (text: string): string =>

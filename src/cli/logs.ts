@@ -1,7 +1,7 @@
 /** `skein logs`: prints the lines of a stack's services, or of one service, in time order. */
 import { once } from "node:events";
 import { Command } from "commander";
-import { engineRequest, lines } from "../base/engine-client.ts";
+import { engineRequest, lineBatches } from "../base/engine-client.ts";
 import { unavailable } from "../base/errors.ts";
 import { logOrigin } from "../base/log-text.ts";
 import { printableLine } from "../base/quoting.ts";
@@ -52,27 +52,43 @@ async function printLogs(name: string, flags: LogsFlags): Promise<void> {
   const { services } = (await engineRequest(target, `/skein/v1/verdicts/${encodeURIComponent(name)}`)) as VerdictList;
   const query = new URLSearchParams({ stdout: "1", stderr: "1", follow: String(follow), since, tail, removed: "1" });
   for (const { id } of services) query.append("service", id);
-  for await (const document of lines(target, `/skein/v1/logs?${query}`, closedStdout)) {
+  for await (const documents of lineBatches(target, `/skein/v1/logs?${query}`, closedStdout)) {
     if (closedStdout.aborted) return;
-    const row = document as LogDocument;
-    if ("note" in row) {
-      writeStderr(`skein: ${printableLine(row.note)}\n`);
-    } else if ("warning" in row) {
-      writeStderr(`skein: ${printableLine(row.warning)}\n`);
-      if (!follow) process.exitCode = 1;
-    } else if (!writeStdout(`${flags.json ? JSON.stringify(row) : logLineText(row, flags)}\n`)) {
-      await once(process.stdout, "drain", { signal: closedStdout }).catch(() => {});
-    }
+    printLogBatch(documents as LogDocument[], flags);
+    if (process.stdout.writableNeedDrain) await once(process.stdout, "drain", { signal: closedStdout }).catch(() => {});
   }
   if (follow && !closedStdout.aborted) throw unavailable("the engine ended the log stream");
+}
+
+/** Writes consecutive lines together, because a write for each would take most of the command's time. */
+export function printLogBatch(documents: readonly LogDocument[], flags: LogsFlags, write = writeStdout): void {
+  const textOf = flags.json ? (row: LogRow) => JSON.stringify(row) : logLineFormatter(flags);
+  let text = "";
+  const flush = () => {
+    if (text) write(text);
+    text = "";
+  };
+  for (const row of documents) {
+    if (!("note" in row || "warning" in row)) {
+      text += `${textOf(row)}\n`;
+      continue;
+    }
+    flush();
+    writeStderr(`skein: ${printableLine("note" in row ? row.note : row.warning)}\n`);
+    if ("warning" in row && !flags.follow) process.exitCode = 1;
+  }
+  flush();
 }
 
 /** Matches terminal colour codes. They are removed, because they would be printed escaped and clutter the line. */
 const colourCodes = new RegExp(`${String.fromCharCode(0x1b)}\\[[\\d;]*m`, "g");
 
-function logLineText(row: LogRow, { timestamps }: LogsFlags): string {
-  const { time, node, line } = row;
-  const origin = printableLine(`${logOrigin(row)}@${node}`);
-  const text = line.replace(colourCodes, "").replaceAll("\n", "\\n");
-  return `${timestamps ? `${new Date(time).toJSON()} ` : ""}${origin} | ${text}`;
+function logLineFormatter({ timestamps }: LogsFlags): (row: LogRow) => string {
+  const origins = new Map<string, string>();
+  return (row) => {
+    const { time, task, node, line } = row;
+    const origin = origins.get(task) ?? origins.getOrInsert(task, printableLine(`${logOrigin(row)}@${node}`));
+    const text = line.replace(colourCodes, "").replaceAll("\n", "\\n");
+    return `${timestamps ? `${new Date(time).toJSON()} ` : ""}${origin} | ${text}`;
+  };
 }

@@ -28,7 +28,9 @@ class Schemas {
   of(type: ts.Type): Schema {
     const checker = this.#checker;
     if (type.flags & (ts.TypeFlags.Any | ts.TypeFlags.Unknown)) return {};
-    if (type.isUnion()) return this.#union(type.types.filter(({ flags }) => !(flags & ts.TypeFlags.Undefined)));
+    // A `JsonBatch` holds documents of the stream's other types.
+    const isSent = ({ flags, symbol }: ts.Type) => !(flags & ts.TypeFlags.Undefined) && symbol?.name !== "JsonBatch";
+    if (type.isUnion()) return this.#union(type.types.filter(isSent));
     if (type.isStringLiteral() || type.isNumberLiteral()) return { const: type.value };
     if (type.flags & ts.TypeFlags.BooleanLiteral) return { const: checker.typeToString(type) === "true" };
     if (type.flags & ts.TypeFlags.StringLike) return { type: "string" };

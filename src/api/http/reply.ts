@@ -25,6 +25,16 @@ export type Reply =
   /** Like `hijack`, but over WebSocket, with binary or text messages. */
   | { kind: "webSocket"; binary: boolean; run: (stream: Hijacked) => Promise<void> };
 
+/** An item of a `jsonStream` that stands for several documents, which are written together. */
+export class JsonBatch {
+  /** The JSON text of each. */
+  readonly texts: readonly string[];
+
+  constructor(texts: readonly string[]) {
+    this.texts = texts;
+  }
+}
+
 export const empty = (status = 204): Reply => ({ kind: "empty", status });
 export const json = (value: unknown, status = 200): Reply => ({ kind: "json", status, value });
 export const text = (body: string, status = 200): Reply => ({ kind: "text", status, text: body });

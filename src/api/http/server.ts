@@ -16,7 +16,7 @@ import { afterBody, drained, hijackedOver, hijackHead, noInput, takenFromParser,
 import { jsonBytes } from "./json.ts";
 import { acceptLfRequest } from "./lf-requests.ts";
 import { refuseForeignPages } from "./origin.ts";
-import type { Reply } from "./reply.ts";
+import { JsonBatch, type Reply } from "./reply.ts";
 import { ApiRequest } from "./request.ts";
 import type { ApiRoute, Match, Router } from "./router.ts";
 import { httpServer } from "./tls.ts";
@@ -232,7 +232,10 @@ async function sendJsonStream(
 ): Promise<void> {
   // RFC 7464 puts a record separator before each document.
   const [before, after] = reply.contentType === "application/json-seq" ? ["\x1e", "\n"] : ["", "\r\n"];
-  const write = (document: unknown) => response.write(`${before}${JSON.stringify(document)}${after}`);
+  const write = (item: unknown) =>
+    response.write(
+      `${before}${item instanceof JsonBatch ? item.texts.join(after + before) : JSON.stringify(item)}${after}`,
+    );
   const begin = () => {
     response.writeHead(200, { "Content-Type": reply.contentType, ...reply.headers });
     response.flushHeaders();

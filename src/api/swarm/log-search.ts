@@ -2,17 +2,17 @@
  * `GET /skein/v1/logs`: streams log lines of any set of services, nodes and tasks, one JSON document each. The nodes
  * apply the search.
  */
-import type { LogMessage } from "#proto/docker/swarmkit/logbroker_pb.js";
+import type { LogContext, LogMessage } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { invalid } from "../../base/errors.ts";
 import { grpcMessageOf } from "../../base/grpc/grpc.ts";
+import { systemClock } from "../../base/time/clock.ts";
+import type { LogDocument, LogRow } from "../../diagnostics/inspect/types.ts";
 import type { ControlApi } from "../../swarm/types.ts";
-import { jsonStream } from "../http/reply.ts";
+import { JsonBatch, jsonStream } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { logOptions } from "./logs.ts";
 import { controlOf, findNode, findService, findTask, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
-import type { LogDocument, LogRow } from "../../diagnostics/inspect/types.ts";
-import { systemClock } from "../../base/time/clock.ts";
 import { unaskedNodes, withMissingNodes } from "./missing-logs.ts";
 
 const MAX_SEARCH = 256;
@@ -50,12 +50,12 @@ async function* documents(
   control: ControlApi,
   notes: readonly string[],
   batches: AsyncIterable<LogMessage[] | string>,
-): AsyncIterable<LogDocument> {
+): AsyncIterable<LogDocument | JsonBatch> {
   for (const note of notes) yield { note };
   try {
     for await (const batch of batches) {
       if (typeof batch === "string") yield { warning: batch };
-      else for (const message of batch) yield documentOf(control, message);
+      else if (batch.length > 0) yield rowsOf(control, batch);
     }
   } catch (error) {
     // An unreachable node only causes a warning, so that the other nodes' lines are still returned.
@@ -65,18 +65,30 @@ async function* documents(
 
 const text = new TextDecoder();
 
-function documentOf(control: ControlApi, { context, data, stream, timestamp }: LogMessage): LogRow {
+/** Serializes each line as a `LogRow`. The fields of its origin are looked up and serialized once for the batch. */
+function rowsOf(control: ControlApi, batch: readonly LogMessage[]): JsonBatch {
+  const origins = new Map<LogContext | undefined, string>();
+  const originText = (context: LogContext | undefined) => JSON.stringify(originOf(control, context)).slice(1, -1);
+  return new JsonBatch(
+    batch.map(({ context, data, stream, timestamp }) => {
+      const time = Number(timestamp?.seconds ?? 0n) * 1000 + (timestamp?.nanos ?? 0) / 1e6;
+      const name = stream === LogStream.STDERR ? "stderr" : "stdout";
+      const origin = origins.getOrInsertComputed(context, originText);
+      const line = JSON.stringify(text.decode(data).replace(/\r?\n$/, ""));
+      return `{"time":${time},"stream":"${name}",${origin},"line":${line}}`;
+    }),
+  );
+}
+
+function originOf(control: ControlApi, context: LogContext | undefined): Omit<LogRow, "time" | "stream" | "line"> {
   const task = control.task(context?.taskId ?? "");
   const serviceId = context?.serviceId ?? "";
   const node = control.node(context?.nodeId ?? "");
   return {
-    time: Number(timestamp?.seconds ?? 0n) * 1000 + (timestamp?.nanos ?? 0) / 1e6,
-    stream: stream === LogStream.STDERR ? "stderr" : "stdout",
     service: (task?.serviceAnnotations ?? control.service(serviceId)?.spec?.annotations)?.name ?? serviceId,
     slot: Number(task?.slot ?? context?.slot ?? 0n),
     task: context?.taskId ?? "",
     ...(context?.slot !== undefined && { isRemoved: true }),
     node: node ? nodeName(node) : (context?.nodeId ?? ""),
-    line: text.decode(data).replace(/\r?\n$/, ""),
   };
 }

@@ -92,19 +92,24 @@ async function* lines(
   shown: { timestamps: boolean; details: boolean },
   tty: boolean,
 ): AsyncIterable<Uint8Array> {
-  // Cache the formatted details: the CLI always requests them, and most lines have the same as the previous line.
-  let last: { message: LogMessage; details: Buffer } | undefined;
+  // Cache the formatted details: the CLI always requests them, and most lines have the same as their task's previous line.
+  const lastOfTask = new Map<string | undefined, { message: LogMessage; details: Buffer }>();
   const lineOf = (message: LogMessage): Uint8Array => {
     const head: Uint8Array[] = shown.timestamps ? [Buffer.from(`${fixedTime(message.timestamp)} `)] : [];
     if (shown.details) {
-      if (!last || !haveSameDetails(message, last.message))
+      let last = lastOfTask.get(message.context?.taskId);
+      if (!last || !haveSameDetails(message, last.message)) {
         last = { message, details: Buffer.from(`${detailsOf(message)} `) };
+        lastOfTask.set(message.context?.taskId, last);
+      }
       head.push(last.details);
     }
     return head.length === 0 ? message.data : Buffer.concat([...head, message.data]);
   };
   const streamOf = ({ stream }: LogMessage) => (stream === LogStream.STDERR ? "stderr" : "stdout");
   for await (const messages of parcels) {
+    // A followed stream must not retain the tasks that have ended.
+    lastOfTask.clear();
     yield tty
       ? Buffer.concat(messages.map(lineOf))
       : frames(messages.map((message) => ({ stream: streamOf(message), data: lineOf(message) })));

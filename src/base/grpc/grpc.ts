@@ -16,6 +16,7 @@ import {
 import type { GenService } from "@bufbuild/protobuf/codegenv2";
 import * as grpc from "@grpc/grpc-js";
 import { expireResponsively, type WatchdogTimeouts, WatchedConnection } from "./grpc-connection.ts";
+import { decodeLogBatch, encodeLogBatch } from "./log-batches.ts";
 
 export { type ChannelCredentials, credentials, Metadata, status } from "@grpc/grpc-js";
 
@@ -55,18 +56,21 @@ export const methodPath = (method: DescMethod) => `/${method.parent.typeName}/${
 
 /** Serializes a message to the Buffer that grpc-js expects, without an extra copy. */
 export function bytesOf<T extends DescMessage>(type: T, message: MessageShape<T>): Buffer {
-  const { buffer, byteOffset, byteLength } = toBinary(type, message);
+  const { buffer, byteOffset, byteLength } = encodeLogBatch(type, message) ?? toBinary(type, message);
   return Buffer.from(buffer, byteOffset, byteLength);
 }
+
+export const decodeMessage = (type: DescMessage, bytes: Uint8Array): MessageShape<DescMessage> =>
+  decodeLogBatch(type, bytes) ?? fromBinary(type, bytes);
 
 /** The serializers and deserializers of a method. */
 export function codec(method: DescMethod) {
   return {
     path: methodPath(method),
     requestSerialize: (message: MessageShape<DescMessage>) => bytesOf(method.input, message),
-    requestDeserialize: (bytes: Buffer) => fromBinary(method.input, bytes),
+    requestDeserialize: (bytes: Buffer) => decodeMessage(method.input, bytes),
     responseSerialize: (message: MessageShape<DescMessage>) => bytesOf(method.output, message),
-    responseDeserialize: (bytes: Buffer) => fromBinary(method.output, bytes),
+    responseDeserialize: (bytes: Buffer) => decodeMessage(method.output, bytes),
   };
 }
 

@@ -1,11 +1,12 @@
 import assert from "node:assert/strict";
-import { request } from "node:http";
+import { request, ServerResponse } from "node:http";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
+import { LogContextSchema, LogMessageSchema } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { AnnotationsSchema, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { createUnframer } from "../../support/unframer.ts";
 import { clusterInfoToJson } from "../../../src/api/swarm/convert/cluster.ts";
+import { createUnframer } from "../../support/unframer.ts";
 import { eventually } from "../../support/wait.ts";
 import { startFake } from "./server.ts";
 
@@ -359,6 +360,27 @@ test("log search returns one document per line and requires a selector", async (
   assert.match(String((await s.api("GET", "/skein/v1/logs?stdout=1")).body), /service=, node= and task= is required/);
   const long = `/skein/v1/logs?service=web&stdout=1&search=${"x".repeat(257)}`;
   assert.match(String((await s.api("GET", long)).body), /longer than 256 characters/);
+});
+
+test("a batch of log lines takes one write, and each task's origin is formatted once for it", async (t) => {
+  await using s = await withSwarm();
+  await s.api("POST", "/services/create", web);
+  const contexts = ["a", "b"].map((taskId) => create(LogContextSchema, { taskId }));
+  t.mock.method(s.swarm.control, "logs", async function* () {
+    yield Array.from({ length: 100 }, (_, index) =>
+      create(LogMessageSchema, { context: contexts[index % 2], data: Buffer.from(`"${index}\n`) }),
+    );
+  });
+  const lookups = t.mock.method(s.swarm.control, "task");
+  const writes = t.mock.method(ServerResponse.prototype, "write");
+  const { body } = await s.api("GET", "/skein/v1/logs?service=web&stdout=1");
+  const rows = String(body).trim().split("\r\n");
+  const last = { time: 0, stream: "stdout", service: "", slot: 0, task: "b", node: "", line: '"99' };
+  assert.deepEqual([rows.length, JSON.parse(rows.at(-1) ?? "")], [100, last]);
+  assert.deepEqual([writes.mock.callCount(), lookups.mock.callCount()], [1, 2]);
+  const escapes = t.mock.method(globalThis, "encodeURIComponent");
+  await s.api("GET", "/services/web/logs?stdout=1&details=1");
+  assert.equal(escapes.mock.callCount(), 2 * 6, "three keys and values for each task");
 });
 
 test("a manager that has just started waits until it is initialized before it responds", async (t) => {
