@@ -473,3 +473,22 @@ test("without restart, a server fails over and survives a reboot, and a script i
   assert.match(await project.deploy(), /Nothing needs to change/);
   assert.equal(await project.shell("docker exec boot_pinned.1 cat /data/runs"), "run\n");
 });
+
+test("Compose 5.8's jobs run only on request, and its other keys reach the tasks", async () => {
+  const networks = { default: { use_service_name_alias: false } };
+  const web = { ...sleeper, networks, mem_limit: "64m", memswap_limit: "96m" };
+  const probe = { build: { context: ".", no_cache_filter: ["last"] }, triggers: { manual: true } };
+  const nightly = { image: "busybox", triggers: { schedule: [{ cron: "0 3 29 2 *", timezone: "Europe/Berlin" }] } };
+  await using project = await LabProject.create(lab, "newer", {
+    "compose.yaml": { services: { web }, jobs: { probe, nightly } },
+    Dockerfile: `FROM busybox AS last\nCMD nslookup -type=a newer_web. && ! nslookup -type=a web. && echo "no alias"`,
+  });
+  await project.deploy("--yes");
+  assert.equal(await project.shell("docker service ps --quiet newer_probe newer_nightly"), "");
+  assert.match(await project.shell("skein job run newer_probe"), /no alias/);
+  assert.match(await project.shell("docker inspect -f '{{.HostConfig.MemorySwap}}' newer_web.1"), /^100663296$/m);
+  assert.match(await project.shell("docker service inspect newer_nightly"), /CRON_TZ=Europe\/Berlin 0 3 29 2 \*/);
+  const tasks = await project.taskIds();
+  await project.deploy("--yes");
+  assert.deepEqual(await project.taskIds(), tasks);
+});

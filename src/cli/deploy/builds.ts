@@ -90,12 +90,14 @@ export class ProjectBuilds implements AsyncDisposable {
     const project = loaded.project.name;
     // The builder would remember the newer bases of a preview.
     const previewsPull = this.#flags.dryRun && this.#flags.pull;
+    const cacheSettings = await this.#cacheSettings(loaded, buildable);
     const overrides = [...tags].map(([service, tag]) => {
       const pulls = isPullRequested(this.#flags, service.name);
       const settings = [
         "tags: !override []",
         `platforms: !override ${JSON.stringify(this.#platforms(service))}`,
         pulls && "pull: true",
+        cacheSettings.get(service),
         previewsPull && !pulls && `args: { ${KEEP_BASES}: "${project}" }`,
       ];
       return `  ${JSON.stringify(service.name)}: { image: "${tag}", build: { ${settings.filter(Boolean).join(", ")} } }\n`;
@@ -120,6 +122,25 @@ export class ProjectBuilds implements AsyncDisposable {
         if (deployed) findings.note(`${place}.build`, `warning: ${leak}`);
         else findings.fail(`${place}.build`, leak);
     }
+  }
+
+  /** Compose's files lack `no_cache_filter` (see `newer-keys.ts`). A version that cannot read it skips the whole cache. */
+  async #cacheSettings(loaded: LoadedProject, services: readonly ServiceDraft[]): Promise<Map<ServiceDraft, string>> {
+    const settings = new Map<ServiceDraft, string>();
+    for (const service of services) {
+      const stages = service.source.build?.no_cache_filter ?? [];
+      if (stages.length === 0) continue;
+      const filter = `no_cache_filter: ${JSON.stringify(stages)}`;
+      const override = `services: { ${JSON.stringify(service.name)}: { build: { ${filter} } } }`;
+      const setting = await loaded.compose(["config", "--quiet"], { override }).then(
+        () => filter,
+        () => "no_cache: true",
+      );
+      if (setting !== filter)
+        this.#outline.findings.note(`${service.place}.build.no_cache_filter`, "applies to all stages before Compose 5");
+      settings.set(service, setting);
+    }
+    return settings;
   }
 
   /** Describes each file with the swarm's secrets that one of these builds copies into its image. */

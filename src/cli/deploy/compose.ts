@@ -3,11 +3,14 @@ import { randomUUID } from "node:crypto";
 import { accessSync, constants, existsSync, readFileSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
+import { parse } from "yaml";
 import { isObject } from "../../base/collections/object.ts";
+import { invalid, messageOf } from "../../base/errors.ts";
 import { bool, list, str, struct } from "../../base/go-json.ts";
 import { valueAt } from "../../console-server/edit.ts";
 import { writeStderr } from "../output.ts";
 import type { ClientRun, DockerClients } from "./clients.ts";
+import { NewerKeyFiles, restoreNewerKeys } from "./newer-keys.ts";
 import { DeployFindings } from "./translate/findings.ts";
 import { withSiteSecrets } from "./translate/https.ts";
 import type { ClientFile } from "./translate/inputs.ts";
@@ -55,47 +58,13 @@ function findDefaultFiles(directory: string): string[] {
   return directory === dirname(directory) ? [] : findDefaultFiles(dirname(directory));
 }
 
-/** Parses Compose's output. Compose doubles each dollar sign there, so that the output is a valid Compose file. */
-const parseConfig = (json: string): unknown => JSON.parse(json.split("$$").join("$"));
+/** Compose doubles each dollar sign in its output, so that the output is a valid Compose file. */
+const withSingleDollars = (output: string): string => output.split("$$").join("$");
+const parseConfig = (json: string): unknown => JSON.parse(withSingleDollars(json));
 const repeatFlag = (flag: string, values: readonly string[] = []) => values.map((value) => `--${flag}=${value}`);
 
-export async function loadProject(
-  clients: DockerClients,
-  flags: ComposeFlags,
-  findings: DeployFindings,
-): Promise<LoadedProject> {
-  const input = flags.file?.includes("-") ? await text(process.stdin) : undefined;
-  // Compose runs several times, but a pipe can be read only once.
-  const isPipe = (file: string) => existsSync(file) && statSync(file).isFIFO();
-  const rereadable = flags.file?.map((file, index) =>
-    isPipe(file) ? clients.writeFile(`pipe-${index}.yaml`, readFileSync(file, "utf8")) : file,
-  );
-  // Compose takes the project's directory from the first path, which must not be that of a temporary file.
-  const firstPath = flags.file && (flags.file.find((file) => file !== "-") ?? "-");
-  const needsDirectory = firstPath !== undefined && (firstPath === "-" || isPipe(firstPath));
-  const givenDirectory = flags.projectDirectory || (needsDirectory ? dirname(resolve(firstPath)) : undefined);
-  const start = [
-    "compose",
-    ...(givenDirectory ? [`--project-directory=${resolve(givenDirectory)}`] : []),
-    ...repeatFlag("file", rereadable),
-    ...repeatFlag("profile", flags.profile),
-    ...repeatFlag("env-file", flags.envFile),
-    ...(flags.projectName === undefined ? [] : [`--project-name=${flags.projectName}`]),
-  ];
-  const readConfig = (option: string) => clients.run([...start, "config", option], { input, isLocal: true });
-  const [config, { stdout: environment }] = await Promise.all([
-    readConfig("--format=json"),
-    readConfig("--environment"),
-  ]);
-  // These warnings name variables that are not set.
-  writeStderr(config.stderr);
-  const model = await withSiteSecrets(parseConfig(config.stdout), async () => {
-    const args = [...start, "--all-resources", "config", "--format=json"];
-    return parseConfig((await clients.run(args, { input, isLocal: true })).stdout);
-  });
-  const project = decodeProject(await withBindDefaults(model, clients), findings);
-
-  // Compose does not report its files, so its documented search is repeated. `.env` may configure that search.
+/** Compose does not report its files, so its documented search is repeated. `.env` may configure that search. */
+function locateFiles(flags: ComposeFlags, givenDirectory: string | undefined, environment: string) {
   const setting = (name: string) => new RegExp(`^COMPOSE_${name}=(.+)$`, "m").exec(environment)?.[1];
   const separator = setting("PATH_SEPARATOR") ?? ":";
   const chosenFiles = flags.file ?? setting("FILE")?.split(separator);
@@ -106,15 +75,94 @@ export async function loadProject(
   const dotEnvFiles = [...envDirectories].map((place) => join(place, ".env"));
   const defaultEnvFiles = /^(?:1|true)$/i.test(setting("DISABLE_ENV_FILE") ?? "") ? [] : dotEnvFiles;
   const envFiles = flags.envFile ?? setting("ENV_FILES")?.split(",") ?? defaultEnvFiles.filter(existsSync);
+  return { separator, isChosen: chosenFiles !== undefined, files, directory, envFiles };
+}
+
+const composeArguments = (flags: ComposeFlags): string[] => [
+  "compose",
+  ...(flags.projectDirectory ? [`--project-directory=${resolve(flags.projectDirectory)}`] : []),
+  ...repeatFlag("file", flags.file),
+  ...repeatFlag("profile", flags.profile),
+  ...repeatFlag("env-file", flags.envFile),
+  ...(flags.projectName === undefined ? [] : [`--project-name=${flags.projectName}`]),
+];
+
+/** Reads the project's own files or, if they have newer keys, their copies. `used` has the flags that select those. */
+async function readModel(clients: DockerClients, flags: ComposeFlags, input: string | undefined) {
+  // Compose runs several times, but a pipe can be read only once.
+  const isPipe = (file: string) => existsSync(file) && statSync(file).isFIFO();
+  const rereadable = flags.file?.map((file, index) =>
+    isPipe(file) ? clients.writeFile(`pipe-${index}.yaml`, readFileSync(file, "utf8")) : file,
+  );
+  // Compose takes the project's directory from the first path, which must not be that of a temporary file.
+  const firstPath = flags.file && (flags.file.find((file) => file !== "-") ?? "-");
+  const needsDirectory = firstPath !== undefined && (firstPath === "-" || isPipe(firstPath));
+  const givenDirectory = flags.projectDirectory || (needsDirectory ? dirname(resolve(firstPath)) : undefined);
+  const given = {
+    ...flags,
+    ...(rereadable && { file: rereadable }),
+    ...(givenDirectory && { projectDirectory: givenDirectory }),
+  };
+  const readConfig = (used: ComposeFlags, option: string, stdin = input) =>
+    clients.run([...composeArguments(used), "config", option], { input: stdin, isLocal: true });
+  const readBoth = async (used: ComposeFlags) => {
+    const [config, { stdout }] = await Promise.all([
+      readConfig(used, "--format=json"),
+      readConfig(used, "--environment"),
+    ]);
+    return { model: parseConfig(config.stdout), warnings: config.stderr, environment: stdout };
+  };
+
+  const reading = readBoth(given);
+  // If Compose rejects the files, an empty project shows the settings that select them.
+  const { environment } = await reading.catch(() =>
+    readConfig({ ...given, file: ["-"] }, "--environment", "name: empty").then(
+      ({ stdout }) => ({ environment: stdout }),
+      () => reading,
+    ),
+  );
+  const location = locateFiles(flags, givenDirectory, environment);
+  const newer = new NewerKeyFiles(
+    (file) => (file === "-" ? input : inspectClientFile(file)?.isReadableFile ? readFileSync(file, "utf8") : undefined),
+    (content) => clients.writeFile(`copy-${randomUUID()}.yaml`, content),
+  );
+  const file = newer.copiesOf(rereadable ?? location.files, location.directory);
+  if (newer.originals.size === 0) return { ...(await reading), ...location, used: given };
+
+  const used = { ...flags, file, projectDirectory: location.directory, envFile: location.envFiles };
+  const withOriginals = (message: string) =>
+    newer.originals.entries().reduce((result, [copy, original]) => result.replaceAll(copy, () => original), message);
+  const [read, extended] = await Promise.all([readBoth(used), readConfig(used, "--format=yaml")]).catch((error) => {
+    throw invalid(withOriginals(messageOf(error)));
+  });
+  const model = restoreNewerKeys(read.model, parse(withSingleDollars(extended.stdout)), newer.jobs);
+  return { ...read, ...location, used, model, warnings: withOriginals(read.warnings) };
+}
+
+export async function loadProject(
+  clients: DockerClients,
+  flags: ComposeFlags,
+  findings: DeployFindings,
+): Promise<LoadedProject> {
+  const input = flags.file?.includes("-") ? await text(process.stdin) : undefined;
+  const { used, environment, files, directory, envFiles, separator, ...read } = await readModel(clients, flags, input);
+  const start = composeArguments(used);
+  // These warnings name variables that are not set.
+  writeStderr(read.warnings);
+  const model = await withSiteSecrets(read.model, async () => {
+    const args = [...start, "--all-resources", "config", "--format=json"];
+    return parseConfig((await clients.run(args, { input, isLocal: true })).stdout);
+  });
+  const project = decodeProject(await withBindDefaults(model, clients), findings);
 
   const compose: LoadedProject["compose"] = async (args, { override, env = process.env, ...options } = {}) => {
     const added = override === undefined ? [] : [clients.writeFile(`override-${randomUUID()}.yaml`, override)];
     // If the user gave no `--file`, pass the files in COMPOSE_FILE. The flag would change where Compose finds `.env`.
-    const { stdout } = await clients.run([...start, ...repeatFlag("file", flags.file && added), ...args], {
+    const { stdout } = await clients.run([...start, ...repeatFlag("file", used.file && added), ...args], {
       ...options,
       input,
       isLocal: args.find((word) => !word.startsWith("-")) === "config",
-      env: flags.file ? env : { ...env, COMPOSE_FILE: [...files, ...added].join(separator) },
+      env: used.file ? env : { ...env, COMPOSE_FILE: [...files, ...added].join(separator) },
     });
     return stdout;
   };
@@ -128,9 +176,14 @@ export async function loadProject(
   ]);
   const referenced = raw?.references.filter(({ path, required }) => required || existsSync(path));
   const paths = [...files, ...envFiles, ...(referenced ?? []).map(({ path }) => path)];
-  const [main = "", override] = chosenFiles ? [] : files;
+  const [main = "", override] = read.isChosen ? [] : files;
   const readMain = async () => {
-    const args = [...start, `--file=${main}`, "config", "--format=json", "--no-consistency"];
+    const args = [
+      ...composeArguments({ ...used, file: [used.file?.[0] ?? main] }),
+      "config",
+      "--format=json",
+      "--no-consistency",
+    ];
     return decodeProject(parseConfig((await clients.run(args, { isLocal: true })).stdout), new DeployFindings());
   };
   return {
@@ -159,7 +212,8 @@ export async function loadProject(
  */
 async function withBindDefaults(config: unknown, clients: DockerClients): Promise<unknown> {
   const bindsOf = (model: unknown) =>
-    Object.values(valueAt(model, ["services"]) ?? {})
+    ["services", "jobs"]
+      .flatMap((section) => Object.values(valueAt(model, [section]) ?? {}))
       .flatMap((service) => valueAt(service, ["volumes"]) ?? [])
       .map((mount) => valueAt(mount, ["bind"]))
       .filter(isObject);

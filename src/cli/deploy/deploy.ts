@@ -152,12 +152,15 @@ async function printTranslation(session: DeploySession): Promise<void> {
     return unknownSwarm;
   });
   const images = new Map<string, ServiceImage>();
-  for (const { name, place, image, extension } of translate(session, swarm, images).services) {
+  for (const service of translate(session, swarm, images).services) {
+    const { name, place, image, extension, swap, networksWithoutAlias } = service;
     const found = swarm === unknownSwarm ? undefined : await findManagerImage(target, image.reference);
     images.set(name, describeServiceImage(image.reference, image.isBuilt, found));
     if (!found) findings.note(place, "its image was not read, so the image's volumes and health check are left out");
     if (Object.keys(extension).length > 0)
       findings.note(place, `docker stack deploy would ignore its ${EXTENSION_KEY}`);
+    if (Object.keys(swap).length > 0) findings.note(place, "a stack file cannot express its settings for swap");
+    if (networksWithoutAlias.length > 0) findings.note(place, "a stack file cannot express use_service_name_alias");
   }
   const stack = translate(session, swarm, images);
   findings.throwProblems();

@@ -39,7 +39,7 @@ test("batches of log lines mean the same as to the protobuf library, in both dir
 test("a line with unknown fields or another order is read, and a truncated one is rejected", () => {
   const line = new BinaryWriter().tag(4, WireType.LengthDelimited).bytes(data).tag(99, WireType.Varint).uint32(1);
   const reordered = Buffer.concat([line.finish(), toBinary(LogMessageSchema, create(LogMessageSchema, { context }))]);
-  const bytes = new BinaryWriter().tag(2, WireType.LengthDelimited).bytes(reordered).finish();
+  const bytes = Buffer.from(new BinaryWriter().tag(2, WireType.LengthDelimited).bytes(reordered).finish());
   assert.deepEqual(decodeMessage(PublishLogsMessageSchema, bytes), fromBinary(PublishLogsMessageSchema, bytes));
   const whole = libraryForm(create(PublishLogsMessageSchema, { messages: messages.slice(0, 1) }));
   for (let length = 1; length < whole.length; length++)

@@ -36,6 +36,7 @@ export function translateContainer(service: ServiceDraft, stack: StackDraft): vo
   }
   translateHealthCheck(service, stack);
   translateResources(service);
+  translateSwap(service, stack);
   translateSecurityOptions(service, stack);
 }
 
@@ -52,6 +53,20 @@ function translateResources({ source, deploy }: ServiceDraft): void {
     reservations: { ...reservations.raw, ...amounts(reservations.cpus, reservations.memory || source.mem_reservation) },
   };
   deploy.resources = Object.fromEntries(Object.entries(resources).filter(([, part]) => Object.keys(part).length > 0));
+}
+
+/** `memswap_limit` includes the memory, which a service's `SwapBytes` does not. In both, -1 means no limit. */
+function translateSwap({ source, swap, place }: ServiceDraft, { findings }: StackDraft): void {
+  const memory = source.deploy.resources.limits.memory || source.mem_limit;
+  const total = source.memswap_limit;
+  if (source.mem_swappiness > 0) {
+    swap.MemorySwappiness = source.mem_swappiness;
+    findings.note(`${place}.mem_swappiness`, "has no effect on nodes with cgroups v2, which lack this setting");
+  }
+  if (total > 0 && (memory <= 0 || total < memory)) {
+    const reason = "it includes the memory, so it needs a `mem_limit` that is no larger";
+    findings.refuse(`${place}.memswap_limit`, "services.memswap_limit", reason);
+  } else if (total !== 0 && memory > 0) swap.SwapBytes = total < 0 ? -1 : total - memory;
 }
 
 const securityOptions = new Map<string, StackFields>([

@@ -41,6 +41,10 @@ export interface ServiceDraft {
   readonly constraints: string[];
   /** The platforms of the image, for the API's `Placement`. The stack format lacks them. */
   readonly platforms: { Architecture: string; OS: string }[];
+  /** Fields of the API's `Resources` that the stack format lacks. */
+  readonly swap: { SwapBytes?: number; MemorySwappiness?: number };
+  /** The names of the networks on which the service lacks the alias that the CLI adds. */
+  readonly networksWithoutAlias: string[];
   readonly ports: { target: number; published: number | undefined; protocol: string; mode: string }[];
   /** The volumes and bind mounts among `fields.volumes`. */
   readonly storage: DraftMount[];
@@ -87,7 +91,8 @@ export interface StackDraft extends TranslationInputs {
  * Whether to interpret the service as Compose would. A service that has a `deploy` section, or that `stack deploy`
  * created, may have been written for a swarm instead.
  */
-export const followsCompose = ({ getsDefaults, source }: ServiceDraft): boolean => getsDefaults && !source.raw.deploy;
+export const followsCompose = ({ getsDefaults, source }: ServiceDraft): boolean =>
+  getsDefaults && (source.isFromJobs || !source.raw.deploy);
 
 /** Escapes a value that nodes would expand as a template. */
 export const literalText = (service: ServiceDraft, text: string): string =>

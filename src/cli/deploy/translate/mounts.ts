@@ -82,6 +82,12 @@ function hasOwnVolume(target: string, service: ServiceDraft, stack: StackDraft):
   );
 }
 
+const recursionOptions = new Map([
+  ["disabled", "NonRecursive"],
+  ["writable", "ReadOnlyNonRecursive"],
+  ["readonly", "ReadOnlyForceRecursive"],
+]);
+
 function extendMount(service: ServiceDraft, target: string, fields: StackFields): void {
   service.extension.Mounts = { ...service.extension.Mounts, [literalText(service, target)]: fields };
 }
@@ -126,6 +132,8 @@ function translateMount(mount: ComposeMount, service: ServiceDraft, stack: Stack
   const named = type === "bind" ? prepareBind(mount, service, stack) : mount.source;
   const source = named || (service.getsDefaults ? nameAnonymousVolume(cleanPath(target), service, stack) : "");
   if (volume.subpath) extendMount(service, target, { VolumeOptions: { Subpath: volume.subpath } });
+  const recursion = recursionOptions.get(bind.recursive);
+  if (recursion) extendMount(service, target, { BindOptions: { [recursion]: true } });
   service.storage.push({ type, source, target, isWritable: !read_only });
   service.fields.volumes.push({
     type,

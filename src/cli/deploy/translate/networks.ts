@@ -1,7 +1,9 @@
 /** Translates a project's networks, and the names that services have on them. */
+
+import { stackServiceKey, swarmNetworkName } from "../../../base/compose-names.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { derivedName, type ServiceDraft, type StackDraft } from "./draft.ts";
-import { stackServiceKey, swarmNetworkName } from "../../../base/compose-names.ts";
+import { isFalseValue } from "./jobs.ts";
 import type { ComposeProject, ComposeService } from "./project.ts";
 
 export const isPredefinedNetwork = (name: string): boolean => name === "host" || name === "bridge";
@@ -58,9 +60,13 @@ export function translateAttachments(service: ServiceDraft, stack: StackDraft): 
   );
   fields.networks = Object.fromEntries(
     Object.entries(source.networks).map(([key, { raw, aliases }]) => {
-      const hasNames = !isPredefinedNetwork(stack.project.networks[key]?.name ?? "");
-      const names = [...new Set([...aliases, ...(hasNames ? added : [])])];
-      return [key, { ...raw, ...(names.length > 0 && { aliases: names }) }];
+      const { use_service_name_alias, ...options } = raw;
+      const network = stack.project.networks[key]?.name ?? "";
+      const omitsName = isFalseValue(use_service_name_alias) && !aliases.includes(service.name);
+      if (omitsName) service.networksWithoutAlias.push(swarmNetworkName(network));
+      const own = isPredefinedNetwork(network) ? [] : added.filter((alias) => !omitsName || alias !== service.name);
+      const names = [...new Set([...aliases, ...own])];
+      return [key, { ...options, ...(names.length > 0 && { aliases: names }) }];
     }),
   );
   const declared = Object.values(source.networks).flatMap(({ aliases }) => aliases);

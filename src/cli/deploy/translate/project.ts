@@ -12,11 +12,12 @@ import {
   struct,
 } from "../../../base/go-json.ts";
 import type { DeployFindings } from "./findings.ts";
+import { serviceOnlyKeys, servicesWithJobs } from "./jobs.ts";
 import { keyRows, keyRules } from "./key-table.ts";
 
 const parentKeys = new Set(keyRows.map(([parent]) => parent));
 /** The user chooses the keys of these maps. */
-const namedMaps = /^(?:services|networks|volumes|secrets|configs|services\.(?:networks|depends_on))$/;
+const namedMaps = /^(?:services|jobs|networks|volumes|secrets|configs|services\.(?:networks|depends_on))$/;
 
 /** Returns a copy with only the keys that are passed on or translated, and reports the others. */
 function screenKeys(value: unknown, parent: string, parentPlace: string, findings: DeployFindings): unknown {
@@ -26,10 +27,12 @@ function screenKeys(value: unknown, parent: string, parentPlace: string, finding
   const kept: Record<string, unknown> = {};
   for (const [name, child] of Object.entries(value)) {
     if (name.startsWith("x-") || child === null) continue;
-    const key = parent ? `${parent}.${name}` : name;
+    const isAsInService = parent === "jobs" && name !== "triggers";
+    const key = parent ? `${isAsInService ? "services" : parent}.${name}` : name;
     const place = parent ? `${parentPlace}.${name}` : name;
     const rule = keyRules.get(key);
     if (!rule) findings.fail(place, "this version of Skein does not know the key; remove it");
+    else if (isAsInService && serviceOnlyKeys.has(name)) findings.fail(place, "only a service can have this key");
     else if (rule.treatment === "ignored" || rule.treatment === "refused") {
       if ((rule.harmless ?? [false]).includes(child)) continue;
       if (rule.treatment === "ignored") findings.note(place, `ignored, because ${rule.text}`);
@@ -60,7 +63,7 @@ const mount = struct({
   target: str,
   read_only: bool,
   consistency: optional(str),
-  bind: struct({ propagation: str, create_host_path: bool }),
+  bind: struct({ propagation: str, create_host_path: bool, recursive: str }),
   volume: struct({ nocopy: bool, subpath: str }),
   tmpfs: struct({ size: quantity, mode: fileMode }),
 });
@@ -69,6 +72,8 @@ const resources = withRaw({ cpus: quantity, memory: quantity, pids: quantity });
 const contentReference = withRaw({ mode: fileMode });
 
 const service = withRaw({
+  /** Whether the file has it under `jobs`. */
+  isFromJobs: bool,
   image: str,
   build: optional(
     struct({
@@ -80,6 +85,7 @@ const service = withRaw({
       dockerfile_inline: str,
       target: str,
       args: dict(optional(str)),
+      no_cache_filter: (value) => [value ?? []].flat().map(String),
     }),
   ),
   pull_policy: str,
@@ -98,6 +104,8 @@ const service = withRaw({
   cpu_quota: quantity,
   mem_limit: quantity,
   mem_reservation: quantity,
+  mem_swappiness: quantity,
+  memswap_limit: quantity,
   pids_limit: quantity,
   ulimits: fields,
   devices: list(struct({ source: str, target: str, permissions: str })),
@@ -144,7 +152,11 @@ export type ComposeProject = Decoded<typeof project>;
 export type ComposeService = Decoded<typeof service>;
 export type ComposeMount = Decoded<typeof mount>;
 
-export const decodeProject = (config: unknown, findings: DeployFindings): ComposeProject =>
-  project(screenKeys(config, "", "", findings), "");
+export function decodeProject(config: unknown, findings: DeployFindings): ComposeProject {
+  const { jobs, ...top } = fields(screenKeys(config, "", "", findings), "");
+  if (!jobs) return project(top, "");
+  const services = servicesWithJobs(fields(top.services, "services"), fields(jobs, "jobs"), findings);
+  return project({ ...top, services }, "");
+}
 
 export const volumeAt = (target: string): ComposeMount => mount({ type: "volume", target }, "");

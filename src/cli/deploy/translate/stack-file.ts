@@ -1,11 +1,12 @@
 /** Writes a translated project as a stack file, and adds the settings that its format lacks to the CLI's requests. */
 import { stringify } from "yaml";
 import { isObject } from "../../../base/collections/object.ts";
+import { stackServiceKey } from "../../../base/compose-names.ts";
+import { anything, list, str, struct } from "../../../base/go-json.ts";
 import { printableText } from "../../../base/quoting.ts";
 import { valueAt, withValue } from "../../../console-server/edit.ts";
 import type { ServiceDraft, StackDraft, StackFields } from "./draft.ts";
 import { swarmServiceName } from "./inputs.ts";
-import { stackServiceKey } from "../../../base/compose-names.ts";
 
 export const EXTENSION_KEY = "x-skein-container-spec";
 
@@ -59,10 +60,22 @@ function mergeFields(base: unknown, added: unknown): unknown {
   );
 }
 
+function withoutNameAlias(spec: unknown, { networksWithoutAlias }: ServiceDraft, alias: string): unknown {
+  const path = ["TaskTemplate", "Networks"];
+  if (networksWithoutAlias.length === 0) return spec;
+  const attachments = list(anything)(valueAt(spec, path), "Networks").map((attachment) => {
+    const { Target, Aliases } = struct({ Target: str, Aliases: list(str) })(attachment, "Networks");
+    const others = Aliases.filter((name) => name !== alias);
+    return networksWithoutAlias.includes(Target) ? withValue(attachment, ["Aliases"], others) : attachment;
+  });
+  return withValue(spec, path, attachments);
+}
+
 /** Adds the settings that the stack format lacks to a service spec that the CLI has sent. */
 export function extendServiceSpec(spec: unknown, { project, services }: StackDraft): unknown {
   const service = services.find(({ name }) => swarmServiceName(project, name) === valueAt(spec, ["Name"]));
-  const extended = mergeFields(spec, { TaskTemplate: { ContainerSpec: service?.extension } });
+  const merged = mergeFields(spec, { TaskTemplate: { ContainerSpec: service?.extension, Resources: service?.swap } });
+  const extended = service ? withoutNameAlias(merged, service, stackServiceKey(project, service.name)) : merged;
   const platforms = service?.platforms ?? [];
   return platforms.length > 0 ? withValue(extended, ["TaskTemplate", "Placement", "Platforms"], platforms) : extended;
 }

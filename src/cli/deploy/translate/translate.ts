@@ -1,4 +1,6 @@
 /** Translates a Compose project into a stack file. This file does no I/O. */
+
+import { isSwarmName, stackServiceKey } from "../../../base/compose-names.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { translateContainer } from "./container.ts";
 import { keepFilePermissions, translateContents, warnOfWrittenContents } from "./contents.ts";
@@ -12,7 +14,6 @@ import { DEPLOY_NODE_LABEL, deployedState, swarmServiceName, type TranslationInp
 import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
 import { adoptForDisabledServices, translateMounts, translateVolumes } from "./mounts.ts";
-import { isSwarmName, stackServiceKey } from "../../../base/compose-names.ts";
 import { isOnHostNetwork, translateAttachments, translateNetworks } from "./networks.ts";
 import { isManagerNode } from "./nodes.ts";
 import { locateProject } from "./paths.ts";
@@ -112,7 +113,7 @@ function startDraft(name: string, source: ComposeService, inputs: TranslationInp
     });
   return {
     name,
-    place: `services.${name}`,
+    place: `${source.isFromJobs ? "jobs" : "services"}.${name}`,
     source,
     existing,
     getsDefaults,
@@ -135,6 +136,8 @@ function startDraft(name: string, source: ComposeService, inputs: TranslationInp
     },
     constraints: [...source.deploy.placement.constraints],
     platforms: [],
+    swap: {},
+    networksWithoutAlias: [],
     ports: [],
     storage: [],
     extension: {},
