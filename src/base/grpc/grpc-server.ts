@@ -15,7 +15,7 @@ import * as grpc from "@grpc/grpc-js";
 import { messageOf, SkeinError } from "../errors.ts";
 import {
   codec,
-  decodeMessage,
+  decodeProtobuf,
   GrpcError,
   grpcCodeOf,
   grpcMessageOf,
@@ -124,7 +124,7 @@ interface Served {
 /** Decodes a request. A malformed one throws INTERNAL, as in Go's server. */
 export function readRequest(method: DescMethod, bytes: Uint8Array): MessageShape<DescMessage> {
   try {
-    return decodeMessage(method.input, bytes);
+    return decodeProtobuf(method.input, bytes);
   } catch (error) {
     throw new GrpcError(grpc.status.INTERNAL, `grpc: error unmarshalling request: ${messageOf(error)}`);
   }

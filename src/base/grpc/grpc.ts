@@ -60,7 +60,7 @@ export function bytesOf<T extends DescMessage>(type: T, message: MessageShape<T>
   return Buffer.from(buffer, byteOffset, byteLength);
 }
 
-export const decodeMessage = (type: DescMessage, bytes: Uint8Array): MessageShape<DescMessage> =>
+export const decodeProtobuf = (type: DescMessage, bytes: Uint8Array): MessageShape<DescMessage> =>
   decodeLogBatch(type, bytes) ?? fromBinary(type, bytes);
 
 /** The serializers and deserializers of a method. */
@@ -68,9 +68,9 @@ export function codec(method: DescMethod) {
   return {
     path: methodPath(method),
     requestSerialize: (message: MessageShape<DescMessage>) => bytesOf(method.input, message),
-    requestDeserialize: (bytes: Buffer) => decodeMessage(method.input, bytes),
+    requestDeserialize: (bytes: Buffer) => decodeProtobuf(method.input, bytes),
     responseSerialize: (message: MessageShape<DescMessage>) => bytesOf(method.output, message),
-    responseDeserialize: (bytes: Buffer) => decodeMessage(method.output, bytes),
+    responseDeserialize: (bytes: Buffer) => decodeProtobuf(method.output, bytes),
   };
 }
 

@@ -9,7 +9,7 @@ import {
   type SubscribeLogsMessage,
   SubscribeLogsMessageSchema,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
-import { bytesOf, decodeMessage } from "../../../src/base/grpc/grpc.ts";
+import { bytesOf, decodeProtobuf } from "../../../src/base/grpc/grpc.ts";
 
 const context = create(LogContextSchema, { serviceId: "s", nodeId: "n", taskId: "t", slot: 0n });
 const data = Buffer.from("é\n");
@@ -33,17 +33,17 @@ test("batches of log lines mean the same as to the protobuf library, in both dir
   const encoded = bytesOf(PublishLogsMessageSchema, batch);
   assert.deepEqual(libraryForm(fromBinary(PublishLogsMessageSchema, encoded)), expected);
   for (const bytes of [encoded, expected])
-    assert.deepEqual(libraryForm(decodeMessage(PublishLogsMessageSchema, bytes)), expected);
+    assert.deepEqual(libraryForm(decodeProtobuf(PublishLogsMessageSchema, bytes)), expected);
 });
 
 test("a line with unknown fields or another order is read, and a truncated one is rejected", () => {
   const line = new BinaryWriter().tag(4, WireType.LengthDelimited).bytes(data).tag(99, WireType.Varint).uint32(1);
   const reordered = Buffer.concat([line.finish(), toBinary(LogMessageSchema, create(LogMessageSchema, { context }))]);
   const bytes = Buffer.from(new BinaryWriter().tag(2, WireType.LengthDelimited).bytes(reordered).finish());
-  assert.deepEqual(decodeMessage(PublishLogsMessageSchema, bytes), fromBinary(PublishLogsMessageSchema, bytes));
+  assert.deepEqual(decodeProtobuf(PublishLogsMessageSchema, bytes), fromBinary(PublishLogsMessageSchema, bytes));
   const whole = libraryForm(create(PublishLogsMessageSchema, { messages: messages.slice(0, 1) }));
   for (let length = 1; length < whole.length; length++)
-    assert.throws(() => decodeMessage(PublishLogsMessageSchema, whole.subarray(0, length)), `${length} bytes`);
+    assert.throws(() => decodeProtobuf(PublishLogsMessageSchema, whole.subarray(0, length)), `${length} bytes`);
 });
 
 test("a task's IDs are encoded and decoded once for a batch, however its lines are interleaved", (t) => {
@@ -52,6 +52,6 @@ test("a task's IDs are encoded and decoded once for a batch, however its lines a
   const writes = t.mock.method(BinaryWriter.prototype, "string");
   const bytes = bytesOf(SubscribeLogsMessageSchema, create(SubscribeLogsMessageSchema, { messages: lines }));
   assert.equal(writes.mock.callCount(), 2);
-  const decoded = decodeMessage(SubscribeLogsMessageSchema, bytes) as SubscribeLogsMessage;
+  const decoded = decodeProtobuf(SubscribeLogsMessageSchema, bytes) as SubscribeLogsMessage;
   assert.deepEqual([decoded.messages.length, new Set(decoded.messages.map((line) => line.context)).size], [100, 2]);
 });
