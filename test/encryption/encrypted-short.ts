@@ -9,7 +9,7 @@ import { runCommand } from "../../src/lab/process.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { eventually, hold } from "../support/wait.ts";
-import { boxes, type Flow, flood, marker, reaches, printLosses } from "../vm/traffic.ts";
+import { boxes, type Flow, flood, marker, printLosses, reaches } from "../vm/traffic.ts";
 import { assertTunnelGuarded } from "../vm/tunnel-guard.ts";
 import { assertEncrypted, Wire } from "../vm/wire.ts";
 
@@ -50,7 +50,7 @@ test("the first packets are encrypted", async () => {
   assertEncrypted("first packets", await capture.count(), ways);
 });
 
-test("CVE-2023-28840: a container cannot send into an encrypted overlay that it is not on", () =>
+test("CVE-2023-28840, CVE-2026-92542: neither a container nor a local user can send into an encrypted overlay", () =>
   assertTunnelGuarded(lab, { net: "esp", from: "manager", to: "worker-1" }, lab.host("worker-1").address, 4789));
 
 // vm/suite/encrypted-swarm.ts has the other faults.

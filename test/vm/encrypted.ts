@@ -8,7 +8,7 @@ import { runCommand } from "../../src/lab/process.ts";
 import { TestLab } from "../support/lab.ts";
 import { newerDocker } from "../support/newer-docker.ts";
 import { eventually, hold } from "../support/wait.ts";
-import { boxes, flood, marker, reaches, printLosses } from "./traffic.ts";
+import { boxes, flood, marker, printLosses, reaches } from "./traffic.ts";
 import { assertTunnelGuarded } from "./tunnel-guard.ts";
 import { assertEncrypted, Wire } from "./wire.ts";
 
@@ -87,7 +87,7 @@ export function encryptedSuite(options: EncryptedPair): void {
     assertEncrypted(title, await capture.count(), ways);
   });
 
-  test(`${title}: a container cannot send into an encrypted overlay that it is not on`, async () => {
+  test(`${title}: neither a container nor a local user can send into an encrypted overlay`, async () => {
     const flow = flows.find(({ net, from }) => from !== dockerd && networks[net]?.option === "encrypted");
     assert.ok(flow);
     await assertTunnelGuarded(lab, flow, at(flow.to), Number(port));

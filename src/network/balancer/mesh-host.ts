@@ -20,8 +20,8 @@
  * 2. DNAT to the address of ingress_sbox on docker_gwbridge. This applies to clients whose address is meaningless or
  *    ambiguous beyond this host (`near`: loopback, containers, the ingress subnet) or is local to a task
  *    (`local-to-tasks`), to ports with tasks that need masquerading (on Docker nodes, or with `skein.mesh=masquerade`),
- *    to ports for which the host's firewall distinguishes the paths (host-rules/mesh-path.ts), and to everything when
- *    there is no ingress veth.
+ *    to ports for which the host's firewall distinguishes the paths (host-rules/mesh-path.ts), to local programs if the
+ *    ingress network uses IPsec (plan/drop-plaintext.ts), and to everything when there is no ingress veth.
  * 3. host -> docker_gwbridge -> ingress_sbox. Loopback clients, containers on docker_gwbridge and addresses in the
  *    ingress subnet are masqueraded.
  * 4. Replies return on the same path, and conntrack reverses the NAT.
@@ -39,11 +39,11 @@ import {
   ofAddresses,
   type PlannedTable,
   SRCNAT,
-  tableOf,
   type TablePart,
+  tableOf,
 } from "../plan/nft-table.ts";
 import { STAND_IN_OF_PACKET } from "./affinity.ts";
-import { CLAMP_MSS, portDnatRules, hex, portKey, quoted } from "./nft-fragments.ts";
+import { CLAMP_MSS, hex, portDnatRules, portKey, quoted } from "./nft-fragments.ts";
 import type { MeshHost, MeshIngressVeth } from "./types.ts";
 
 /** Chain priority: after the host's own marks (-150), before DNAT (-100). */
@@ -54,11 +54,11 @@ export function meshHostTable(state: MeshHost): PlannedTable {
   const { leg } = state;
   const toSandbox = `dnat to ${state.sandbox}`;
   const found = leg ? "goto published" : toSandbox;
-  const publish = [
-    `fib daddr type local meta l4proto . th dport @ports ${found}`,
+  const publish = (action: string) => [
+    `fib daddr type local meta l4proto . th dport @ports ${action}`,
     // Avoid `meta l4proto`: in an interval set, nft adds a byte swap for this one-byte field, which newer kernels
     // reject.
-    `fib daddr type local ip daddr . ip protocol . th dport @bound ${found}`,
+    `fib daddr type local ip daddr . ip protocol . th dport @bound ${action}`,
   ];
   const ports: string[] = [];
   const bound: string[] = [];
@@ -74,8 +74,8 @@ export function meshHostTable(state: MeshHost): PlannedTable {
     intervalSet("bound", "ipv4_addr . inet_proto . inet_service", bound),
     ...(leg ? fastPath(leg, toSandbox) : []),
     // The kernel's martian check runs only at routing, so external packets for 127.0.0.1 still get here.
-    baseChain("prerouting", "nat", "prerouting", DSTNAT, ["ip daddr 127.0.0.0/8 return", ...publish]),
-    baseChain("output", "nat", "output", DSTNAT, publish),
+    baseChain("prerouting", "nat", "prerouting", DSTNAT, ["ip daddr 127.0.0.0/8 return", ...publish(found)]),
+    baseChain("output", "nat", "output", DSTNAT, publish(leg?.excludesHost ? toSandbox : found)),
     ...(sticky.length > 0 ? [namedSet("sticky", "inet_proto . inet_service", sticky)] : []),
     baseChain("postrouting", "nat", "postrouting", SRCNAT, [
       ...(sticky.length > 0 ? [`${from(state.ingressSubnet)} ${toStandIn}`] : []),

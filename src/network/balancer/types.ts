@@ -79,6 +79,8 @@ export interface MeshIngressVeth {
   readonly near: readonly string[];
   /** Client addresses that do not use the veth because they are local to a task. */
   readonly localToTasks: readonly string[];
+  /** The host's own programs do not use the veth. */
+  readonly excludesHost?: boolean;
   /** The published ports that use the veth, each with at least one task address. */
   readonly ports: readonly {
     readonly protocol: Protocol;

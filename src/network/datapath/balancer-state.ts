@@ -1,6 +1,7 @@
 /** Converts discovery data into the load balancer's inputs (`../balancer/types.ts`). Pure. */
-import { plainIp } from "../../base/net/address.ts";
+
 import { memoizeLast } from "../../base/collections/memo.ts";
+import { plainIp } from "../../base/net/address.ts";
 import { subnetsOf } from "../../base/net/publish-labels.ts";
 import { markOf } from "../balancer/mesh-task.ts";
 import { localToTasks } from "../balancer/nft-fragments.ts";
@@ -18,9 +19,10 @@ import type {
 } from "../balancer/types.ts";
 import type { EntryNode } from "../discovery/mesh-record.ts";
 import type { Participant } from "../discovery/records.ts";
-import { type IngressVeth, ingressVethMac, INGRESS_VETH_NAME, ingressVethOf } from "../plan/ingress-veth.ts";
+import { encryptionOf } from "../drivers/overlay.ts";
 import { bridgesOf } from "../plan/bridges.ts";
-import { bridgeName, type PlanInputs, egressRoute } from "../plan/inputs.ts";
+import { INGRESS_VETH_NAME, type IngressVeth, ingressVethMac, ingressVethOf } from "../plan/ingress-veth.ts";
+import { bridgeName, egressRoute, type PlanInputs } from "../plan/inputs.ts";
 import { GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type NetworkState, type SandboxState } from "../state.ts";
 import type { Balance } from "../types.ts";
 import { balanceOf, eligible, hostAsClient } from "./balance.ts";
@@ -188,7 +190,7 @@ export function meshHost(world: PlanInputs, ports: readonly MeshPort[]): MeshHos
 /** Selects the traffic for the ingress veth: external clients, on ports whose tasks can all reply to the veth. */
 function meshIngressVeth(
   world: PlanInputs,
-  { routing, subnet }: IngressVeth,
+  { network, routing, subnet }: IngressVeth,
   ports: readonly MeshPort[],
 ): MeshIngressVeth {
   const bridges = bridgesOf(world).networks.flatMap(({ spec }) => spec.ipam.config.map((pool) => pool.subnet));
@@ -198,6 +200,7 @@ function meshIngressVeth(
     mask: routing.mask,
     near: subnetsOf(["127.0.0.0/8", subnet, ...bridges], 4),
     localToTasks: localToTasks(ports),
+    ...(encryptionOf(network.spec) === "esp" && { excludesHost: true }),
     ports: ports
       .filter(({ backends }) => backends.length > 0 && backends.every(({ returnsToLeg }) => returnsToLeg === true))
       .map(({ protocol, publishedPort, backends, sticky }) => ({

@@ -5,8 +5,8 @@
  * tunnel.
  */
 import { formatSubnet, type Subnet } from "../../base/net/address.ts";
-import { REQID } from "./ipsec.ts";
-import { baseChain, chain, nftCounter, FILTER, filledSet, type PlannedTable, RAW, tableOf } from "./nft-table.ts";
+import { encryptedSources, REQID } from "./ipsec.ts";
+import { baseChain, chain, FILTER, filledSet, nftCounter, type PlannedTable, RAW, tableOf } from "./nft-table.ts";
 
 export const DROP_PLAINTEXT_TABLE_NAME = "skein-sealed";
 /** How long senders of plaintext are remembered. */
@@ -39,12 +39,23 @@ export function dropPlaintextTable(
       ...rules(wireguard, refuse),
     ]),
     baseChain("output", "filter", "output", RAW, [
+      ...(esp.length > 0 ? [dropForged(dataPathPort)] : []),
       ...rules(esp, "rt ipsec missing counter name blocked drop"),
       ...rules(wireguard, "counter name blocked drop"),
       ...(esp.length > 0 ? dropIcmpErrors(dataPathPort) : []),
     ]),
   ]);
 }
+
+/**
+ * IPsec selects packets by their ports, which any local user can bind, so it would encrypt a forged frame. `meta skuid`
+ * matches only the packets of a program's socket in this namespace. A tunnel's packet has the socket of the frame that
+ * it carries, so the host's own programs must not use the ingress veth of such a network (balancer/mesh-host.ts).
+ *
+ * The rule ignores the payload: one send can become several datagrams (UDP_SEGMENT), of which it sees only the first.
+ */
+const dropForged = (port: number): string =>
+  `udp dport ${port} udp sport ${encryptedSources.from}-${encryptedSources.to - 1} meta skuid 0-4294967294 drop`;
 
 /**
  * Drops ICMP errors about the data path port. If no tunnel accepts a packet or a firewall rejects it, the kernel's ICMP

@@ -4,7 +4,8 @@
  *
  * The design fails closed. VXLAN devices of encrypted networks use a dedicated source port range, and a catch-all
  * policy drops everything from that range that no per-host policy encrypts. This depends on no fwmark, firewall rule or
- * host list. `drop-plaintext.ts` filters inbound traffic and checks outbound traffic a second time.
+ * host list. `drop-plaintext.ts` filters inbound traffic, checks outbound traffic a second time, and keeps local
+ * programs out of that range.
  */
 
 import { toBytes } from "../../kernel/sockets/inet.ts";
