@@ -3,30 +3,32 @@
  * them. Every state change ends in that call.
  */
 import { Emitter, KeyedMutex } from "../base/async.ts";
-import { createYielder } from "../base/yield.ts";
-import { type Clock, systemClock } from "../base/time/clock.ts";
 import { hostDistribution } from "../base/distribution.ts";
 import { messageOf, SkeinError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { type Clock, systemClock } from "../base/time/clock.ts";
+import { createYielder } from "../base/yield.ts";
 import { hasKernelFeature } from "../kernel/feature.ts";
 import { familyOf } from "../kernel/sockets/inet.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
+import { encryptionOf } from "./drivers/overlay.ts";
 import { Pools } from "./ipam/pools.ts";
 import { NetworkIndex } from "./network-index.ts";
-import { ingressVethOf, INGRESS_VETH_NAME, INGRESS_VETH_PEER_NAME } from "./plan/ingress-veth.ts";
-import { planForTables, planOf } from "./plan/plan.ts";
-import type { TunnelEnd } from "./plan/vxlan-filter.ts";
-import { type NamespacePlan, DEFAULT_GSO_MAX } from "./plan/types.ts";
-import { WIREGUARD_KEY } from "./plan/wireguard.ts";
+import { INGRESS_VETH_NAME, INGRESS_VETH_PEER_NAME, ingressVethOf } from "./plan/ingress-veth.ts";
 import { type Discovered, nothingDiscovered, type PlanInputs } from "./plan/inputs.ts";
+import { tableId } from "./plan/nft-table.ts";
+import { planForTables, planOf } from "./plan/plan.ts";
+import { DEFAULT_GSO_MAX, type NamespacePlan } from "./plan/types.ts";
+import type { TunnelEnd } from "./plan/vxlan-filter.ts";
+import { WIREGUARD_KEY } from "./plan/wireguard.ts";
 import { describeRepairStep, type RepairStep } from "./reconcile/diff.ts";
-import { BIG_TABLE, verifyLargeTables } from "./reconcile/nft-verify.ts";
-import { VethCleanup, type OuterLink } from "./reconcile/veth-cleanup.ts";
 import { Namespaces } from "./reconcile/namespaces.ts";
+import { BIG_TABLE, verifyLargeTables } from "./reconcile/nft-verify.ts";
 import { type Comparison, type Drifted, Reconciler } from "./reconcile/reconciler.ts";
 import type { Depth } from "./reconcile/snapshot.ts";
-import { overlayKey, type SandboxState, type NamespaceKey } from "./state.ts";
+import { type OuterLink, VethCleanup } from "./reconcile/veth-cleanup.ts";
 import { remedyOf } from "./remedies.ts";
+import { type NamespaceKey, overlayKey, type SandboxState } from "./state.ts";
 import { NetworkStore } from "./store.ts";
 import type {
   Capability,
@@ -35,7 +37,6 @@ import type {
   NetworkControllerOptions,
   NetworkEvent,
 } from "./types.ts";
-import { tableId } from "./plan/nft-table.ts";
 
 const ETHERNET_MTU = 1500;
 /** Delay between an nftables change and writing the checkpoint for the next daemon. */
@@ -89,6 +90,7 @@ export class Core {
    * existence.
    */
   #ingressVethNeeded: boolean;
+  #isRemovingWireguard = false;
   readonly #leaving: VethCleanup;
   #cancelCheckpoint: (() => void) | undefined;
 
@@ -183,11 +185,14 @@ export class Core {
     const note = (key: NamespaceKey, steps: readonly RepairStep[]) => {
       if (steps.length > 0) done.set(key, [...(done.get(key) ?? []), ...steps.map(describeRepairStep)]);
     };
-    const ordered = [...new Set(keys)].sort((a, b) => rank(a) - rank(b));
+    const all = new Set(keys);
+    if (all.values().some((key) => this.#lacksUnderlay(key))) all.add(WIREGUARD_KEY);
+    const ordered = [...all].sort((a, b) => rank(a) - rank(b));
     for (const key of ordered) {
       // Yield to the event loop: a service change touches every container on its networks, and more changes may be
       // queued.
       if (depth === "tables" && ordered.length > 1) await this.#yield();
+      if (key === WIREGUARD_KEY) await this.#followWireguard();
       let steps = await this.#run(key, depth, drifted);
       note(key, steps);
       const plan = steps.some((step) => step.do === "await inner") ? this.planOf(key) : undefined;
@@ -204,6 +209,32 @@ export class Core {
     }
     if (ordered[0] === "host" && depth !== "tables") await this.hostSettled(depth !== "change");
     return done;
+  }
+
+  /** Whether this is an overlay whose tunnel belongs in the WireGuard namespace, and that is not ready. */
+  #lacksUnderlay(key: NamespaceKey): boolean {
+    const network = key.startsWith("overlay/") && this.networks.get(key.slice("overlay/".length));
+    if (!network || encryptionOf(network.spec) !== "wireguard") return false;
+    return this.#isRemovingWireguard || !this.namespaces.find(WIREGUARD_KEY)?.plans.applied;
+  }
+
+  /**
+   * Creates or removes the WireGuard namespace, which exists while any network needs it. A network that arrives during
+   * the removal waits for it, and gets a new namespace.
+   */
+  #followWireguard(): Promise<void> {
+    return this.locks.run(WIREGUARD_KEY, async () => {
+      const isOpen = this.namespaces.find(WIREGUARD_KEY) !== undefined;
+      const isNeeded = this.discovered.wireguard() !== undefined;
+      if (isNeeded && !isOpen) this.namespaces.ensure(WIREGUARD_KEY, WIREGUARD_KEY);
+      if (isNeeded || !isOpen) return;
+      this.#isRemovingWireguard = true;
+      try {
+        await this.destroyOverlay(WIREGUARD_KEY, WIREGUARD_KEY);
+      } finally {
+        this.#isRemovingWireguard = false;
+      }
+    });
   }
 
   /** Dry run of `settle` for one namespace. */

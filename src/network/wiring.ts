@@ -16,13 +16,19 @@ import { Acknowledgements } from "./discovery/acknowledgements.ts";
 import { GossipCluster } from "./discovery/cluster.ts";
 import { HostLiveness } from "./discovery/liveness.ts";
 import { SandboxDns } from "./dns/sandbox-dns.ts";
+import { EndpointLifecycle } from "./endpoint-lifecycle.ts";
 import { FlowRecorder } from "./flows/recorder.ts";
+import { View } from "./inspect/view.ts";
+import { ConntrackUsage, tablesOf } from "./maintenance/conntrack-usage.ts";
+import { Firewalld, firewallCmd, firewalldTable } from "./maintenance/firewalld.ts";
+import { PathMtu } from "./maintenance/path-mtu.ts";
+import { Repairs } from "./maintenance/repairs.ts";
+import { PeriodicResync } from "./maintenance/resync.ts";
 import { DefaultBridgeSettings } from "./networks/default-bridge.ts";
 import { NetworkLifecycle } from "./networks/networks.ts";
 import { Overlays } from "./networks/overlays.ts";
 import { DataPaths } from "./paths/data-paths.ts";
 import { neighbourSysctls } from "./plan/host.ts";
-import { EndpointLifecycle } from "./endpoint-lifecycle.ts";
 import { PolicyEnforcer } from "./policy/enforcer.ts";
 import { OutsideNames } from "./policy/outside-names.ts";
 import { Propagation } from "./propagation.ts";
@@ -31,12 +37,6 @@ import { Neighbours } from "./sandboxes/neighbours.ts";
 import { Sandboxes } from "./sandboxes/sandboxes.ts";
 import { capabilityTrials } from "./support/capabilities.ts";
 import { Traffic } from "./traffic/traffic.ts";
-import { ConntrackUsage, tablesOf } from "./maintenance/conntrack-usage.ts";
-import { Firewalld, firewallCmd, firewalldTable } from "./maintenance/firewalld.ts";
-import { PathMtu } from "./maintenance/path-mtu.ts";
-import { Repairs } from "./maintenance/repairs.ts";
-import { PeriodicResync } from "./maintenance/resync.ts";
-import { View } from "./inspect/view.ts";
 
 /** The components that the controller delegates to. */
 export type Parts = ReturnType<typeof assembleParts>;
@@ -107,7 +107,7 @@ export function assembleParts(core: Core) {
   });
   const pathMtu = new PathMtu(core, () => cluster.hosts());
   const dataPaths = new DataPaths(core, cluster);
-  const overlays = new Overlays(core, networks, sandboxes, cluster, wireguard);
+  const overlays = new Overlays(core, networks, sandboxes, cluster);
   const acknowledgements = new Acknowledgements({
     clock: core.clock,
     log: core.log,
@@ -190,7 +190,6 @@ export function assembleParts(core: Core) {
     if (event.kind !== "destroy") return;
     propagation.forget(event.network.id);
     advertiser.forget(event.network.id);
-    wireguard.sweep();
   });
   const sysctls = neighbourSysctls((key) => {
     try {

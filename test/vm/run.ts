@@ -12,6 +12,7 @@ import { basename, join } from "node:path";
 import { imageCache } from "../../src/lab/demo.ts";
 import { archiveOf, collections } from "../../src/lab/image/library.ts";
 import { hasTag } from "../runner/sources.ts";
+import { dumpImagesArchive } from "../support/dump-images.ts";
 import { applyFlags, FLAGS_VARIABLE } from "../support/flags.ts";
 import { newerDocker } from "../support/newer-docker.ts";
 import { packageOf, version } from "../support/package.ts";
@@ -21,7 +22,6 @@ import { unpackedUfw } from "../support/ufw.ts";
 import { debianKernel } from "./kernel.ts";
 import { runInMachine } from "./machine.ts";
 import { userModeKernel } from "./user-mode.ts";
-import { dumpImagesArchive } from "../support/dump-images.ts";
 
 const root = join(import.meta.dirname, "../..");
 
@@ -60,7 +60,14 @@ const files = globSync("test/{vm/suite,encryption}/*.ts", { cwd: root })
     (file) => patterns.length === 0 || patterns.some((pattern) => file === pattern || basename(file).includes(pattern)),
   );
 /** These start no engine. */
-const light = new Set(["balancer.ts", "encrypted.ts", "flow-sets.ts", "ipsec.ts", "wireguard.ts"]);
+const light = new Set([
+  "balancer.ts",
+  "encrypted.ts",
+  "flow-sets.ts",
+  "ingress-network.ts",
+  "ipsec.ts",
+  "wireguard.ts",
+]);
 const engines = dashes >= 0 || files.some((file) => !light.has(basename(file)));
 const reporter = reports ? "./test/runner/reporter.ts" : "spec";
 const suite = `bin/node --test --test-reporter=${reporter} --test-concurrency=1 ${files.join(" ")} </dev/null`;

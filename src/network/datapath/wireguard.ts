@@ -4,29 +4,29 @@
  */
 import { generateKeyPairSync } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
-import { errnoOf, messageOf } from "../../base/errors.ts";
+import { errnoOf } from "../../base/errors.ts";
+import { openWireguard } from "../../kernel/encryption/wireguard.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import { bindHostPort } from "../../kernel/sockets/socket.ts";
 import type { WireguardDevice, WireguardPeer } from "../../kernel/types.ts";
-import { openWireguard } from "../../kernel/encryption/wireguard.ts";
 import type { Core } from "../core.ts";
+import type { HostKeys } from "../inspect/types.ts";
+import { encryptedBy } from "../plan/inputs.ts";
 import {
   DEVICE_NAME,
   type HostEndpoint,
-  wireguardEndpoints,
-  insideAddress,
   hasRecentHandshake,
+  insideAddress,
   nextEndpoint,
   sameEndpoint,
   WIREGUARD_KEY,
   WIREGUARD_PORT,
-  type WireguardKey,
   type WireguardInputs,
+  type WireguardKey,
+  wireguardEndpoints,
 } from "../plan/wireguard.ts";
-import { encryptedBy } from "../plan/inputs.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
 import type { WireguardHost } from "../types.ts";
-import type { HostKeys } from "../inspect/types.ts";
 
 export class WireguardTunnels {
   readonly #core: Core;
@@ -122,20 +122,6 @@ export class WireguardTunnels {
     if (!self) return false;
     const own = new Set(this.#core.namespaces.host.rtnl.addrs().map(({ address }) => address));
     return wireguardEndpoints(self).some(({ address }) => !own.has(address));
-  }
-
-  /** Creates the WireGuard namespace. Call before the first network that needs the device. */
-  ensure(): void {
-    this.#core.namespaces.ensure(WIREGUARD_KEY, WIREGUARD_KEY);
-  }
-
-  /** Removes the device after the last network that needed it. */
-  sweep(): void {
-    const core = this.#core;
-    if (this.#networks().length > 0 || !core.namespaces.find(WIREGUARD_KEY)) return;
-    core
-      .destroyOverlay(WIREGUARD_KEY, WIREGUARD_KEY)
-      .catch((error) => core.log.error("failed to remove the WireGuard device", { error: messageOf(error) }));
   }
 
   /** Learns the peers' current endpoints, and tries another endpoint for those that do not respond. */

@@ -3,22 +3,21 @@
  * balancer address. For the ingress network that sandbox is `ingress_sbox`, which is also connected to the host.
  */
 import { KeyedMutex } from "../../base/async.ts";
-import { sleepWhile } from "../../base/time/clock.ts";
 import { messageOf, unavailable } from "../../base/errors.ts";
+import { sleepWhile } from "../../base/time/clock.ts";
 import type { Core } from "../core.ts";
-import type { WireguardTunnels } from "../datapath/wireguard.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
-import { WIREGUARD_KEY } from "../plan/wireguard.ts";
 import { attachedTo } from "../plan/inputs.ts";
+import { WIREGUARD_KEY } from "../plan/wireguard.ts";
 import type { Sandboxes } from "../sandboxes/sandboxes.ts";
 import {
   INGRESS_SANDBOX_ID,
   lbSandboxId,
+  type NamespaceKey,
   type NetworkState,
   overlayKey,
   sandboxKey,
-  type NamespaceKey,
 } from "../state.ts";
 import type { NetworkSpec } from "../types.ts";
 import type { NetworkLifecycle } from "./networks.ts";
@@ -39,25 +38,17 @@ export class Overlays {
   readonly #networks: NetworkLifecycle;
   readonly #sandboxes: Sandboxes;
   readonly #cluster: GossipCluster;
-  readonly #wireguard: WireguardTunnels;
   /** Load balancer addresses that arrived before their network was created here. */
   #addresses: ReadonlyMap<string, string> = new Map();
   readonly #vanished = new Set<string>();
   /** A lock per network, held during its teardown so that `hold` waits for the teardown to finish. */
   readonly #leaving = new KeyedMutex();
 
-  constructor(
-    core: Core,
-    networks: NetworkLifecycle,
-    sandboxes: Sandboxes,
-    cluster: GossipCluster,
-    wireguard: WireguardTunnels,
-  ) {
+  constructor(core: Core, networks: NetworkLifecycle, sandboxes: Sandboxes, cluster: GossipCluster) {
     this.#core = core;
     this.#networks = networks;
     this.#sandboxes = sandboxes;
     this.#cluster = cluster;
-    this.#wireguard = wireguard;
   }
 
   /**
@@ -115,13 +106,13 @@ export class Overlays {
   async ensure(network: NetworkState): Promise<void> {
     const core = this.#core;
     const key = overlayKey(network.spec.id);
-    if (core.namespaces.find(key)) return;
-    core.namespaces.ensure(key, overlayPin(network.spec.id));
-    const encryption = encryptionOf(network.spec);
-    if (encryption === "wireguard") this.#wireguard.ensure();
+    const open = core.namespaces.find(key);
+    // An open namespace is not enough: an earlier attempt may have failed, or may still be running.
+    if (open?.plans.applied) return;
+    if (!open) core.namespaces.ensure(key, overlayPin(network.spec.id));
     // Install the protection against plaintext before creating the tunnel.
     const before = { none: [], esp: ["host"], wireguard: ["host", WIREGUARD_KEY] } as const;
-    await core.settle([...before[encryption], key]);
+    await core.settle([...before[encryptionOf(network.spec)], key]);
   }
 
   /**
@@ -257,6 +248,7 @@ export class Overlays {
     if (encryptionOf(network.spec) === "esp") await core.settle(["host"]);
     await core.destroyOverlay(overlayKey(network.spec.id), overlayPin(network.spec.id));
     await this.#networks.remove(network);
+    if (encryptionOf(network.spec) === "wireguard") await core.settle([WIREGUARD_KEY]);
   }
 
   /**
@@ -271,7 +263,10 @@ export class Overlays {
         for (const { sandbox, endpoint } of attachedTo(core.world, network.spec.id)) {
           if (endpoint.role === "user") await this.#sandboxes.disconnect(sandbox.id, network.spec.id);
         }
-        if (network.spec.driver === "overlay") await this.#remove(network);
+        if (network.spec.driver !== "overlay") continue;
+        await this.#leaving.run(network.spec.id, async () => {
+          if (core.networks.get(network.spec.id) === network) await this.#remove(network);
+        });
       } catch (error) {
         core.log.error("failed to remove a swarm network after leaving the swarm", {
           network: network.spec.name,

@@ -4,9 +4,12 @@
  */
 import { execFileSync } from "node:child_process";
 import { createInterface } from "node:readline";
+import { mock } from "node:test";
 import { messageOf } from "../../../src/base/errors.ts";
 import { createLogger } from "../../../src/base/log.ts";
 import { missingFeature, rejectionOf } from "../../../src/kernel/feature.ts";
+import { openRtnl } from "../../../src/kernel/rtnl.ts";
+import type { Rtnl } from "../../../src/kernel/types.ts";
 import { createNetworkController } from "../../../src/network/controller.ts";
 import { capabilityTrials } from "../../../src/network/support/capabilities.ts";
 import { hold } from "../../support/wait.ts";
@@ -56,6 +59,35 @@ const special: Record<string, (args: unknown[]) => unknown> = {
     const resyncs = Promise.all([controller.reconcile(), controller.reconcile()]);
     for (let turn = 0; turn < Number(delay); turn++) await undefined;
     await Promise.all([called(String(method), args), resyncs]);
+  },
+  /**
+   * Makes the first call, and holds its deletion of a link of this kind open, before or after the kernel's part.
+   * Meanwhile the other calls get as far as they can.
+   */
+  duringRemoval: async ([kind, when, ...calls]) => {
+    const [removal, ...others] = (calls as [string, ...unknown[]][]).map(
+      ([method, ...args]) =>
+        () =>
+          called(method, args),
+    );
+    const held = Promise.withResolvers<void>();
+    const released = Promise.withResolvers<void>();
+    using rtnl = openRtnl();
+    const prototype: Rtnl = Object.getPrototypeOf(rtnl);
+    const { delLink } = prototype;
+    const patched = mock.method(prototype, "delLink", async function (this: Rtnl, index: number) {
+      if (this.link(index)?.kind !== kind) return await delLink.call(this, index);
+      patched.mock.restore();
+      if (when === "after") await delLink.call(this, index);
+      held.resolve();
+      await released.promise;
+      if (when === "before") await delLink.call(this, index);
+    });
+    const removing = removal?.();
+    await held.promise;
+    const running = Promise.all(others.map((call) => call()));
+    await Promise.race([running, hold("the removal is held open", 1_000)]).finally(released.resolve);
+    await Promise.all([removing, running]);
   },
   /** Returns after the timers that are due within this time, however late they fire. */
   runTimers: ([ms]) => hold("timers fire in order", Number(ms)),
