@@ -231,6 +231,7 @@ async function start(
         ...(config.addressPools.length > 0 && { defaultAddressPools: config.addressPools }),
         ...(config.meshRouting !== undefined && { meshRouting: config.meshRouting }),
         forwardsAll: config.forwardsAll,
+        isDenialPolicy: config.isDenialPolicy,
         vipAtConnect: config.vipAtConnect,
         controlPlaneMtu: config.controlPlaneMtu,
         log: log.with({ room: "network" }),

@@ -337,6 +337,12 @@ export const settings: readonly Setting[] = [
     help: "when enabling IP forwarding, do not drop forwarded traffic that is unrelated to containers",
   },
   {
+    name: "forward-reject-as-policy",
+    kind: "switch",
+    value: "",
+    help: "from now on, accept containers' traffic ahead of a FORWARD rule that rejects everything, as new installations do",
+  },
+  {
     name: "no-remote-exec",
     kind: "switch",
     value: "",

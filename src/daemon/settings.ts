@@ -52,6 +52,7 @@ export interface DaemonConfig {
   readonly meshRouting: MeshRouting | false | undefined;
   /** True if the host may forward any traffic, not only that of containers. */
   readonly forwardsAll: boolean;
+  readonly isDenialPolicy: boolean;
   readonly vipAtConnect: boolean;
   readonly controlPlaneMtu: number;
   readonly registries: RegistryRules;
@@ -147,6 +148,7 @@ export function readSettings(
       addressPools: many("default-address-pool").map(addressPool),
       meshRouting: meshRouting(setting("mesh-routing")),
       forwardsAll: setting("ip-forward-no-drop") === "true",
+      isDenialPolicy: setting("forward-reject-as-policy") === "true",
       vipAtConnect: setting("vip-at-connect") === "true",
       controlPlaneMtu: controlPlaneMtu(setting("network-control-plane-mtu")),
       remoteExec: setting("no-remote-exec") !== "true",

@@ -401,7 +401,7 @@ export interface Nft extends Disposable {
   /** A rule as `nft list` prints it. Undefined if it is gone or cannot be listed. */
   ruleText(table: TableName, chain: string, handle: number): string | undefined;
   /** Lists a table's rules without decoding them. */
-  rules(table: TableName): RuleOutline[];
+  rules(table: TableName, chain?: string): RuleOutline[];
   /** Lists all tables without reading their contents. A recreated table has a different `handle`. */
   tables(): { family: string; name: string; handle: number }[];
   /** Reads the set at once and parses it in parts. A set that grows meanwhile can repeat elements. */

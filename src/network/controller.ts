@@ -12,6 +12,7 @@ import { hasUdpServer, servingTcpSockets, tcpListeners } from "../kernel/sockets
 import { assembleParts, ensureUserChain, type Parts } from "./wiring.ts";
 import { Core } from "./core.ts";
 import { encryptionMethods } from "./datapath/encryption.ts";
+import { decideDenialAsPolicy } from "./host-rules/final-denial.ts";
 import { explain } from "./plan/explain.ts";
 import { attachedTo } from "./plan/inputs.ts";
 import { Restore } from "./restore.ts";
@@ -48,6 +49,7 @@ export { parseResolvConf } from "./dns/files.ts";
 
 export { stopResolvers } from "./dns/process/directory.ts";
 export { firewallDifferences, type ForwardedPort } from "./host-rules/differences.ts";
+export { withoutFinalDenial } from "./host-rules/final-denial.ts";
 export { portJudge } from "./host-rules/input/judgement.ts";
 export type { InputTable } from "./host-rules/input/types.ts";
 export { parseWithJump } from "./host-rules/mesh-path.ts";
@@ -87,6 +89,7 @@ class Controller implements NetworkController {
   }
 
   async load(): Promise<void> {
+    this.#core.isDenialPolicy = decideDenialAsPolicy(this.#core);
     // A plan without the host's rules would open the ports that they restrict.
     await this.#parts.datapath.hostRules.read();
     new Restore(this.#core).load();

@@ -68,6 +68,8 @@ export class Core {
   tunnelEnd: TunnelEnd | undefined;
   /** See `PlanInputs.filtersFrames`. */
   filtersFrames = false;
+  /** See `PlanInputs.isDenialPolicy`. */
+  isDenialPolicy = false;
   /** See `PlanInputs.discovered`. Set once, after the components that provide it exist. */
   discovered: Discovered = nothingDiscovered;
   /** Why this host cannot do something; see `support/capabilities.ts`. */
@@ -125,7 +127,7 @@ export class Core {
   }
 
   get world(): PlanInputs {
-    const { networks, sandboxes, cluster, discovered, pathMtu, filtersFrames, tunnelEnd } = this;
+    const { networks, sandboxes, cluster, discovered, pathMtu, filtersFrames, tunnelEnd, isDenialPolicy } = this;
     const { meshRouting, forwardsAll = false } = this.options;
     const withoutIngressVeth = !this.#ingressVethNeeded || this.#ingressVethFailed || !this.#hasIngress();
     return {
@@ -138,6 +140,7 @@ export class Core {
       filtersFrames,
       tunnelEnd,
       forwardsAll,
+      isDenialPolicy,
       ...(meshRouting !== undefined && { meshRouting }),
     };
   }

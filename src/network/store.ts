@@ -156,6 +156,8 @@ const cluster = z.object({
   dataPathPort: z.number(),
 });
 
+const forwarding = z.object({ isDenialPolicy: z.boolean() });
+
 const wireguardHosts = z.array(
   z.object({ publicKey: z.string(), port: z.number(), address: z.string(), seen: z.string() }),
 );
@@ -185,6 +187,7 @@ export class NetworkStore {
   readonly #sandboxes: string;
   readonly #records: string;
   readonly #cluster: string;
+  readonly #forwarding: string;
   readonly #wireguard: string;
   readonly #learned: string;
   readonly #log: Logger;
@@ -196,6 +199,7 @@ export class NetworkStore {
     this.#sandboxes = join(dir, "sandboxes");
     this.#records = join(dir, "records");
     this.#cluster = join(dir, "cluster.json");
+    this.#forwarding = join(dir, "forwarding.json");
     this.#wireguard = join(dir, "wireguard.json");
     this.#learned = join(dir, "learned-addresses.json");
     this.#log = log;
@@ -239,6 +243,15 @@ export class NetworkStore {
   saveCluster(place: ClusterNetworking | undefined): void {
     if (place) writeFileAtomic(this.#cluster, JSON.stringify(place));
     else rmSync(this.#cluster, { force: true });
+  }
+
+  /** Returns what `host-rules/final-denial.ts` has decided. */
+  forwarding(): z.infer<typeof forwarding> | undefined {
+    return this.#parse(this.#forwarding, forwarding);
+  }
+
+  saveForwarding(decision: z.infer<typeof forwarding>): void {
+    writeFileAtomic(this.#forwarding, JSON.stringify(decision));
   }
 
   /** Returns the WireGuard hosts and keys that the managers last sent. */

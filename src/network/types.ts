@@ -488,6 +488,8 @@ export interface NetworkControllerOptions {
   readonly meshRouting?: MeshRouting | false;
   /** Do not set the FORWARD policy to DROP when enabling forwarding. */
   readonly forwardsAll?: boolean;
+  /** From now on, a final denial in FORWARD counts as its policy, even on an upgraded host. */
+  readonly isDenialPolicy?: boolean;
   /**
    * Load-balance TCP connections to virtual IPs at `connect()`. Creating the controller fails if the kernel lacks
    * support.

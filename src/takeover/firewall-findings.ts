@@ -20,6 +20,7 @@ import {
   noHostRules,
   parseWithJump,
   portJudge,
+  withoutFinalDenial,
 } from "../network/controller.ts";
 import { bridgeOf, isDockersRule, savedRules } from "./host/docker-remains.ts";
 import type { InspectedNetwork } from "./inventory.ts";
@@ -117,7 +118,7 @@ export function firewallFindings(facts: FirewallFacts): TakeoverFinding[] {
     const kept = facts.saved[family].replace(/^-A (.*)\n/gm, (line, rule) =>
       isDockersRule(rule, devices) ? "" : line,
     );
-    return { family, ...parseWithJump(kept) };
+    return { family, ...withoutFinalDenial(parseWithJump(kept)) };
   });
   const findings = firewallDifferences({ ...noHostRules, filters }, portsOf(facts), facts.bridges).map(
     ({ code, what }) => {

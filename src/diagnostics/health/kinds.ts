@@ -240,7 +240,7 @@ export const trackedKinds = {
   "firewall-stricter": kind(
     "forwarding",
     "warn",
-    "If the rule is meant for containers, move it to DOCKER-USER; otherwise accept their packets at the end of that chain.",
+    "If the rule is meant for containers, move it to DOCKER-USER; otherwise accept their packets at the end of that chain. If it rejects everything, the setting `forward-reject-as-policy` does that.",
   ),
   "firewall-ipv6": kind("forwarding", "warn", "Restrict the port in the INPUT chain of ip6tables too."),
   "firewall-bypassed": kind(

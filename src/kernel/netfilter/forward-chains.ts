@@ -1,8 +1,10 @@
 /** Reads and changes the host's FORWARD chains (`forward-policy.ts`), in iptables-nft and in iptables-legacy. */
 import { KernelError } from "../error.ts";
 import type { Nft } from "../types.ts";
+import { effectOfText, finalDenialIndex } from "./forward-denial.ts";
 import {
   deleteForwardRule,
+  type DenialScope,
   forwardAcceptRule,
   type ForwardChain,
   forwardPolicies,
@@ -26,7 +28,16 @@ const JUMP = `-j ${USER_CHAIN}`;
 const MAX_ATTEMPTS = 3;
 
 const hasUserChain = (saved: string): boolean => saved.includes(`\n:${USER_CHAIN} `);
-const forwardRulesOf = (saved: string): string[] => saved.match(/(?<=^-A FORWARD ).*/gm) ?? [];
+const rulesOf = (saved: string, chain: string): string[] =>
+  saved.match(new RegExp(`(?<=^-A ${RegExp.escape(chain)} ).*`, "gm")) ?? [];
+const forwardRulesOf = (saved: string): string[] => rulesOf(saved, "FORWARD");
+
+function legacyDenial(saved: string, scope: DenialScope): number | undefined {
+  if (scope === "none") return undefined;
+  const rules = forwardRulesOf(saved);
+  const effectsOf = (chain: string) => (chain === USER_CHAIN ? [] : rulesOf(saved, chain).map(effectOfText));
+  return finalDenialIndex(rules.map(effectOfText), effectsOf, scope === "any" ? 0 : rules.indexOf(JUMP) + 1);
+}
 
 /** The legacy filter table, if Docker would use it or the operator has put the user chain there. */
 export function usedLegacyFilter(family: PolicyFamily): string | undefined {
@@ -34,34 +45,42 @@ export function usedLegacyFilter(family: PolicyFamily): string | undefined {
   return saved !== undefined && (hasUserChain(saved) || isLegacyDefault()) ? saved : undefined;
 }
 
-function legacyPolicy(family: PolicyFamily, mark: string): ForwardPolicy[] {
+function legacyPolicy(family: PolicyFamily, mark: string, scope: DenialScope): ForwardPolicy[] {
   const saved = usedLegacyFilter(family);
   if (saved === undefined) return [];
   const rules = forwardRulesOf(saved);
+  const denial = legacyDenial(saved, scope);
   const acceptRules = rules.flatMap((rule, handle): ForwardPolicy["acceptRules"] => {
     const [, flag, device = "", comment] = /^-([io]) (\S+) -m comment --comment (\S+) -j ACCEPT$/.exec(rule) ?? [];
     const direction = flag === "i" ? "iifname" : "oifname";
-    return comment === mark ? [{ family, isLegacy: true, direction, device, handle }] : [];
+    const reach = denial !== undefined && handle > denial && ({ isUnreachable: true } as const);
+    return comment === mark ? [{ family, isLegacy: true, direction, device, handle, ...reach }] : [];
   });
   const jump = jumpPosition(rules.indexOf(JUMP), acceptRules[0]?.handle ?? -1);
-  return [{ family, isLegacy: true, drops: /^:FORWARD DROP/m.test(saved), acceptRules, jump }];
+  return [{ family, isLegacy: true, drops: /^:FORWARD DROP/m.test(saved), denial, acceptRules, jump }];
 }
 
-export const hostForwardPolicies = (nft: Nft, mark: string): ForwardPolicy[] => [
-  ...forwardPolicies(nft, mark),
-  ...policyFamilies.flatMap((family) => legacyPolicy(family, mark)),
+export const hostForwardPolicies = (nft: Nft, mark: string, scope: DenialScope = "none"): ForwardPolicy[] => [
+  ...forwardPolicies(nft, mark, scope),
+  ...policyFamilies.flatMap((family) => legacyPolicy(family, mark, scope)),
 ];
 
 const legacyRule = ({ direction, device }: ForwardRule, mark: string): string =>
-  `FORWARD ${direction === "iifname" ? "-i" : "-o"} "${device}" -m comment --comment ${mark} -j ACCEPT`;
+  `${direction === "iifname" ? "-i" : "-o"} "${device}" -m comment --comment ${mark} -j ACCEPT`;
 
 export function addAcceptRule(nft: Nft, rule: ForwardRule, mark: string): void {
-  if (rule.isLegacy) changeLegacyFilter(rule.family, [`-A ${legacyRule(rule, mark)}`]);
-  else nft.run(forwardAcceptRule(rule, mark));
+  if (!rule.isLegacy) {
+    nft.run(forwardAcceptRule(rule, mark));
+    return;
+  }
+  // Earlier changes have moved the denial.
+  const denial = legacyDenial(saveLegacyFilter(rule.family) ?? "", rule.before === undefined ? "none" : "afterJump");
+  const place = denial === undefined ? "-A FORWARD" : `-I FORWARD ${denial + 1}`;
+  changeLegacyFilter(rule.family, [`${place} ${legacyRule(rule, mark)}`]);
 }
 
 export function deleteAcceptRule(nft: Nft, rule: ForwardPolicy["acceptRules"][number], mark: string): void {
-  if (rule.isLegacy) changeLegacyFilter(rule.family, [`-D ${legacyRule(rule, mark)}`]);
+  if (rule.isLegacy) changeLegacyFilter(rule.family, [`-D FORWARD ${legacyRule(rule, mark)}`]);
   else nft.run(deleteForwardRule(rule));
 }
 

@@ -1,8 +1,8 @@
 /**
  * Reads and plans Skein's accept rules in iptables' FORWARD chain (`ip filter`, `ip6 filter`), whose policy ufw and
  * Docker set to DROP. A drop in any table is final, so each device that Skein filters in its own table gets two accept
- * rules at the end of this chain. The operator's rules still apply, but the policy does not. The chain's first rule
- * jumps to `DOCKER-USER`.
+ * rules at the end of this chain, or ahead of its final denial (`forward-denial.ts`). The operator's rules still apply,
+ * but the policy does not. The chain's first rule jumps to `DOCKER-USER`.
  *
  * The rules have a form that `iptables` can list (`-i DEVICE -j ACCEPT`), one device each. iptables lists a set of
  * devices as if it matched everything, and a `ct` expression makes the table "incompatible" for every later iptables
@@ -10,6 +10,7 @@
  */
 import { KernelError } from "../error.ts";
 import type { Nft } from "../types.ts";
+import { effectOfExpressions, finalDenialIndex } from "./forward-denial.ts";
 import type { PolicyFamily } from "./iptables.ts";
 
 /** The chain that Docker documents for operators' rules. */
@@ -38,15 +39,25 @@ export type Direction = "iifname" | "oifname";
 export interface ForwardRule extends ForwardChain {
   readonly direction: Direction;
   readonly device: string;
+  /** The handle of the final denial that it must precede. */
+  readonly before?: number;
 }
+
+/**
+ * Which final denial counts as a chain's policy. One that was inserted ahead of the jump to the user chain stops
+ * containers under Docker too, until the next start moves the jump to the top.
+ */
+export type DenialScope = "none" | "afterJump" | "any";
 
 export interface ForwardPolicy extends ForwardChain {
   /** The position of the jump to the user chain; undefined if there is none ahead of `acceptRules`. */
   readonly jump?: number | undefined;
   /** Whether the chain's policy is DROP. */
   readonly drops: boolean;
-  /** The rules with the given mark, and their handles. */
-  readonly acceptRules: readonly (ForwardRule & { readonly handle: number })[];
+  /** The handle of the final denial, if it counts as the policy. In iptables-legacy a handle is a rule's index. */
+  readonly denial?: number | undefined;
+  /** The rules with the given mark, and their handles. `isUnreachable` means that the rule follows `denial`. */
+  readonly acceptRules: readonly (ForwardRule & { readonly handle: number; readonly isUnreachable?: true })[];
   /**
    * Rules of the same form whose comment nft cannot read, as after `iptables-save` and `iptables-restore`. They may be
    * the operator's, so they are neither repeated nor deleted.
@@ -59,20 +70,39 @@ interface Item {
   readonly rule?: { readonly handle: number; readonly comment?: string; readonly expr: readonly unknown[] };
 }
 
+/** A longer chain is more than a way to log and reject, and may be a blocklist that takes seconds to list. */
+const MAX_DENYING_CHAIN = 16;
+
+const rulesIn = (listed: readonly Item[] = []) => listed.flatMap(({ rule }) => rule ?? []);
+
 /** Reads the FORWARD chains that exist. Only rules whose comment is `mark` are returned. */
-export function forwardPolicies(nft: Pick<Nft, "list">, mark: string): ForwardPolicy[] {
+export function forwardPolicies(
+  nft: Pick<Nft, "list" | "rules">,
+  mark: string,
+  scope: DenialScope = "none",
+): ForwardPolicy[] {
   return (["ip", "ip6"] as const).flatMap((family) => {
     const listed = listOf(nft, `chain ${family} filter FORWARD`);
     if (!listed) return [];
     const drops = listed.some(({ chain }) => chain?.hook === "forward" && chain.policy === "drop");
-    const acceptRules = listed.flatMap(({ rule }) => {
-      const accept = rule?.comment === mark ? parseAcceptRule(rule.expr) : undefined;
-      return rule && accept ? [{ family, ...accept, handle: rule.handle }] : [];
+    const rules = rulesIn(listed);
+    const jump = rules.findIndex(isUserJump);
+    const effectsOf = (chain: string) =>
+      chain !== USER_CHAIN &&
+      /^[\w./-]+$/.test(chain) &&
+      nft.rules({ family, name: "filter" }, chain).length <= MAX_DENYING_CHAIN
+        ? rulesIn(listOf(nft, `chain ${family} filter ${chain}`)).map(({ expr }) => effectOfExpressions(expr))
+        : [];
+    const effects = scope === "none" ? [] : rules.map(({ expr }) => effectOfExpressions(expr));
+    const end = finalDenialIndex(effects, effectsOf, scope === "any" ? 0 : jump + 1) ?? rules.length;
+    const acceptRules = rules.flatMap(({ comment, expr, handle }, index) => {
+      const accept = comment === mark ? parseAcceptRule(expr) : undefined;
+      return accept ? [{ family, ...accept, handle, ...(index > end && { isUnreachable: true as const }) }] : [];
     });
-    const rules = listed.flatMap(({ rule }) => rule ?? []);
     const firstAccept = rules.findIndex(({ comment }) => comment === mark);
-    const restored = rules.flatMap(({ expr }) => (isRestored(expr) && parseAcceptRule(expr)) || []);
-    return [{ family, drops, acceptRules, restored, jump: jumpPosition(rules.findIndex(isUserJump), firstAccept) }];
+    const restored = rules.slice(0, end).flatMap(({ expr }) => (isRestored(expr) && parseAcceptRule(expr)) || []);
+    const denial = rules[end]?.handle;
+    return [{ family, drops, denial, acceptRules, restored, jump: jumpPosition(jump, firstAccept) }];
   });
 }
 
@@ -128,8 +158,11 @@ function parseAcceptRule(expressions: readonly unknown[]): Omit<ForwardRule, "fa
   return { direction: key, device: match.right };
 }
 
-export const forwardAcceptRule = ({ family, direction, device }: ForwardRule, mark: string): string =>
-  `add rule ${family} filter FORWARD ${direction} "${device}" counter accept comment "${mark}"\n`;
+export function forwardAcceptRule({ family, direction, device, before }: ForwardRule, mark: string): string {
+  const rule = `${direction} "${device}" counter accept comment "${mark}"`;
+  const chain = `${family} filter FORWARD`;
+  return before === undefined ? `add rule ${chain} ${rule}\n` : `insert rule ${chain} handle ${before} ${rule}\n`;
+}
 
 export const deleteForwardRule = ({ family, handle }: { family: PolicyFamily; handle: number }): string =>
   `delete rule ${family} filter FORWARD handle ${handle}\n`;
@@ -139,8 +172,8 @@ export const policyScript = (family: PolicyFamily, policy: "drop" | "accept"): s
   `add table ${family} filter\nadd chain ${family} filter FORWARD { type filter hook forward priority filter; policy ${policy}; }\n`;
 
 /**
- * Plans the changes after which exactly these devices are accepted in chains whose policy is DROP, and other chains
- * have no rules of ours.
+ * Plans the changes after which exactly these devices are accepted in chains whose policy is DROP or that have a
+ * `denial`, and other chains have no rules of ours.
  */
 export function forwardRuleChanges(
   policies: readonly ForwardPolicy[],
@@ -148,16 +181,17 @@ export function forwardRuleChanges(
 ): { add: ForwardRule[]; remove: ForwardPolicy["acceptRules"][number][] } {
   const add: ForwardRule[] = [];
   const remove: ForwardPolicy["acceptRules"][number][] = [];
-  for (const { drops, acceptRules, restored = [], ...chain } of policies) {
+  for (const { drops, denial, acceptRules, restored = [], ...chain } of policies) {
     const missing = new Map<string, ForwardRule>();
-    for (const device of drops ? devices : []) {
+    const place = { ...forwardChainOf(chain), ...(denial !== undefined && { before: denial }) };
+    for (const device of drops || denial !== undefined ? devices : []) {
       for (const direction of ["iifname", "oifname"] as const) {
-        missing.set(`${direction} ${device}`, { ...forwardChainOf(chain), direction, device });
+        missing.set(`${direction} ${device}`, { ...place, direction, device });
       }
     }
     // Duplicates are removed too.
     for (const accept of acceptRules) {
-      if (!missing.delete(`${accept.direction} ${accept.device}`)) remove.push(accept);
+      if (accept.isUnreachable || !missing.delete(`${accept.direction} ${accept.device}`)) remove.push(accept);
     }
     for (const { direction, device } of restored) missing.delete(`${direction} ${device}`);
     add.push(...missing.values());

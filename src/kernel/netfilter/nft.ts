@@ -145,8 +145,8 @@ class Tables implements Nft {
     return listTables(this.#direct());
   }
 
-  rules(table: TableName): RuleOutline[] {
-    return listRules(this.#direct(), table);
+  rules(table: TableName, chain?: string): RuleOutline[] {
+    return listRules(this.#direct(), table, chain);
   }
 
   change(changes: readonly TableChange[]): void {

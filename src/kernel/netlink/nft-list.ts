@@ -37,9 +37,10 @@ const RULE_CHAIN = 2;
 const RULE_HANDLE = 3;
 const RULE_USERDATA = 7;
 
-export function listRules(socket: NetlinkSocket, { family, name }: TableName): RuleOutline[] {
+export function listRules(socket: NetlinkSocket, { family, name }: TableName, chain?: string): RuleOutline[] {
   const number = familyNames.entries().find(([, familyName]) => familyName === family)?.[0] ?? 0;
   const request = new MessageBuilder(Buffer.from([number, 0, 0, 0])).text(RULE_TABLE, name);
+  if (chain !== undefined) request.text(RULE_CHAIN, chain);
   return socket.dump("list rules", GET_RULE, request).map(({ body }) => {
     const attrs = attributes(body, 4);
     // The user data holds a type byte (0 for a comment), a length byte and a NUL-terminated text.

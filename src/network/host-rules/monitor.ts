@@ -12,6 +12,7 @@ import type { Core } from "../core.ts";
 import type { PlannedTable } from "../plan/nft-table.ts";
 import type { FirewallDifference } from "../types.ts";
 import { firewallDifferences, type ForwardedPort } from "./differences.ts";
+import { withoutFinalDenial } from "./final-denial.ts";
 import { InputFilter } from "./input/filter.ts";
 import { exemptClients, judgedPorts } from "./input/ports.ts";
 import { covers, type InnerEnd } from "./matches.ts";
@@ -45,9 +46,10 @@ export class HostRulesMonitor {
   readonly #reader: HostRulesReader;
   readonly #reads = new Mutex();
   readonly #chooser = cached(pathChooser);
-  readonly #differences = cached((rules, [ports, bridges]: [ForwardedPort[], InnerEnd[]]) =>
-    firewallDifferences(rules, ports, bridges),
-  );
+  readonly #differences = cached((rules, [ports, bridges]: [ForwardedPort[], InnerEnd[]]) => {
+    const filters = this.#core.isDenialPolicy ? rules.filters.map(withoutFinalDenial) : rules.filters;
+    return firewallDifferences({ ...rules, filters }, ports, bridges);
+  });
   #rules = noHostRules;
   #input = new InputFilter([]);
   #last = { at: 0, generation: -1, foreignChanges: -1 };

@@ -60,6 +60,7 @@ export function planHost(
     },
     tables: [bridgeFirewall(bridges, openPorts(world)), ...tables],
     forwardPolicy: world.forwardsAll ? "accept" : "drop",
+    ...(world.isDenialPolicy && { isDenialPolicy: true }),
     // FORWARD can accept all traffic of these devices, because the bridge firewall filters it, and the ingress veth
     // admits only replies.
     forwardAccepts: bridges.names.concat(leg.links.map(({ name }) => name)),

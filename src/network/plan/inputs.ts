@@ -54,6 +54,8 @@ export interface PlanInputs {
   readonly filtersFrames?: boolean;
   /** The host may forward unrelated traffic even though Skein enabled forwarding. */
   readonly forwardsAll?: boolean;
+  /** See `NamespacePlan.isDenialPolicy`. */
+  readonly isDenialPolicy?: boolean;
   /** The fwmark and routing table of the ingress veth, or false to disable the veth. */
   readonly meshRouting?: MeshRouting | false;
 }

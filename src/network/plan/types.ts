@@ -161,6 +161,8 @@ export interface NamespacePlan {
   readonly tables: readonly PlannedTable[];
   /** Devices that get accept rules in iptables' FORWARD chain, so that its policy does not affect them. */
   readonly forwardAccepts?: readonly string[];
+  /** Those devices are also accepted ahead of a rule that drops or rejects everything. */
+  readonly isDenialPolicy?: boolean;
   /**
    * The FORWARD policy for unrelated traffic, if Skein enabled forwarding. If it is undefined, the policy is left
    * alone.

@@ -93,9 +93,8 @@ export function afterwards(
   steps: readonly ForwardPolicyStep[],
 ): readonly ForwardPolicy[] {
   const changed = steps.map((step) => ({
-    ...forwardChainOf(step),
+    ...(forwarding.find((chain) => isSameChain(chain, step)) ?? { ...forwardChainOf(step), acceptRules: [] }),
     drops: step.policy === "drop",
-    acceptRules: forwarding.find((chain) => isSameChain(chain, step))?.acceptRules ?? [],
   }));
   return [
     ...forwarding.filter((chain) => !changed.some((changedChain) => isSameChain(changedChain, chain))),

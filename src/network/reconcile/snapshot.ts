@@ -91,8 +91,10 @@ function switches(
   if (depth === "quick" && !begins && open.forwardAccepts && sameList(open.forwardAccepts, plan.forwardAccepts))
     return { sysctls: now };
   const closed = open.closed?.read();
-  const forwarding = hostForwardPolicies(open.nft, RULE_MARK);
-  const withoutJump = dueJumps(open, forwarding);
+  const isStarting = open.forwardAccepts === undefined;
+  const scope = !plan.isDenialPolicy ? "none" : isStarting ? "any" : "afterJump";
+  const forwarding = hostForwardPolicies(open.nft, RULE_MARK, scope);
+  const withoutJump = dueJumps(open, forwarding, isStarting);
   return { sysctls: now, forwarding, withoutJump, ...(closed && { closed }) };
 }
 
@@ -100,8 +102,7 @@ function switches(
  * Returns the jumps to `DOCKER-USER` that should be added now. If that chain exists, it may have rules, so the jump is
  * added immediately. Otherwise `UserChainDelay` decides.
  */
-function dueJumps(open: OpenNamespace, forwarding: readonly ForwardPolicy[]): UserJump[] {
-  const isStarting = open.forwardAccepts === undefined;
+function dueJumps(open: OpenNamespace, forwarding: readonly ForwardPolicy[], isStarting: boolean): UserJump[] {
   const missing = chainsWithoutJump(forwarding, isStarting);
   const withTarget = missing.filter((chain) => userChainExists(open.nft, chain));
   if (withTarget.length === missing.length) {

@@ -92,6 +92,7 @@ export async function addNetworks(config: DaemonConfig, networks: readonly Inspe
     resolvConf: config.resolvConf,
     bridge: config.bridge.pools.length > 0 ? config.bridge : { ...config.bridge, pools, isInherited: true },
     forwardsAll: config.forwardsAll,
+    isDenialPolicy: true,
     ...(config.addressPools.length > 0 && { defaultAddressPools: config.addressPools }),
     log: nullLogger,
   });

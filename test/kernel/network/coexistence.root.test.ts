@@ -1,5 +1,6 @@
 /** Skein on hosts where other programs share its sysctls and tables. */
 import assert from "node:assert/strict";
+import { rmSync } from "node:fs";
 import { test } from "node:test";
 import type { NetworkSpec, PortBinding } from "../../../src/network/types.ts";
 import { useIptables } from "../../support/iptables.ts";
@@ -187,5 +188,72 @@ for (const variant of ["nft", "legacy"] as const) {
     await sh('saved=$(iptables-save); echo "$saved" | iptables-restore');
     await host.call("reconcile");
     assert.equal(await sh("iptables -S FORWARD"), before);
+  });
+}
+
+for (const variant of ["nft", "legacy"] as const) {
+  test(`a final reject in FORWARD of iptables-${variant} counts as the policy, unless an upgraded host relies on it`, async () => {
+    using _ = useIptables(variant);
+    await using lab = await testLab(["h1"], `end-${variant}`);
+    const [host] = lab.hosts;
+    assert.ok(host);
+    const sh = async (command: string) => {
+      const { code, out } = await host.run(command);
+      assert.equal(code, 0, out);
+    };
+    const isOpen = async (port: number) => (await lab.client(ask(host.address, port))).out === "hello\n";
+    const reject = "-A FORWARD -j REJECT --reject-with icmp-host-prohibited";
+    const load = (...rules: string[]) =>
+      sh(`echo '${["*filter", ":FORWARD ACCEPT", ":DOCKER-USER -", ...rules, "COMMIT"].join("\n")}' | iptables-restore -w`);
+    const restart = async (settings = {}, isUpgrade = false) => {
+      await host.kill();
+      if (isUpgrade) rmSync(`${lab.dir}/h1-state/forwarding.json`);
+      await host.start(settings);
+      await host.call("restore", [id("f")]);
+    };
+    const warnings = async () => JSON.stringify(await host.call("firewallDifferences"));
+
+    await load("-A FORWARD -p tcp -m conntrack --ctorigdstport 8081 -j REJECT", reject);
+    await host.call("restore", []);
+    const network = spec({ id: id("5"), name: "rented", driver: "bridge" });
+    await host.call("create", network);
+    await container(host, "f", network.id, [published(8080), published(8081)]);
+    await using servers = new AsyncDisposableStack();
+    servers.defer(async () => void (await stopServing(host)));
+    await serve(host, "f");
+    await eventually("the port is open", () => isOpen(8080));
+    assert.equal((await host.run("ping -c1 -W2 10.98.0.254", pin("f"))).code, 0);
+    assert.equal(await isOpen(8081), false, "a rule for particular traffic applies");
+    assert.deepEqual(await host.call("reconcile"), []);
+
+    const ours = `-A FORWARD -o br-${pin("5")} -m comment --comment skeind -j ACCEPT`;
+    for (const rules of [
+      ['-A FORWARD -m comment --comment "the end" -j DROP', "-A FORWARD -i wg0 -j ACCEPT", ours],
+      [":refuse -", "-A refuse -m limit --limit 1/min -j LOG", "-A refuse -j REJECT", "-A FORWARD -j refuse"],
+    ]) {
+      await load(...rules);
+      await eventually(`the port is open with ${rules}`, () => isOpen(8080));
+    }
+    await sh("iptables -w -I FORWARD -j REJECT");
+    await host.call("reconcile");
+    assert.equal(await isOpen(8080), false, "a reject ahead of DOCKER-USER stops containers, as under Docker");
+
+    await load();
+    await restart({}, true);
+    await load(reject);
+    await restart();
+    assert.ok(await isOpen(8080), "the host had no such rule at its upgrade");
+    assert.equal(await warnings(), "[]");
+
+    await restart({}, true);
+    await load(reject);
+    await restart();
+    assert.equal(await isOpen(8080), false, "the host had one");
+    assert.match(await warnings(), /firewall-stricter/);
+    await restart({ isDenialPolicy: true });
+    assert.ok(await isOpen(8080));
+    await load(reject);
+    await restart();
+    assert.ok(await isOpen(8080), "the setting is needed only once");
   });
 }

@@ -147,15 +147,21 @@ export function firewallSuite(name: string, subnet: string, variant: "nft" | "le
       });
     }
 
-    it("info, doctor and a takeover name a rule that Docker skips, and the manual's remedy works", async (t) => {
+    it("a final reject in FORWARD closes no published port", async (t) => {
       t.after(() => flush("iptables -w -D FORWARD -j REJECT"));
+      await hosts.both("iptables -w -P FORWARD ACCEPT", "iptables -w -A FORWARD -j REJECT");
+      await hosts.compare({ open: Object.values(ports) });
+    });
+
+    it("info, doctor and a takeover name a rule that Docker skips, and the manual's remedy works", async (t) => {
+      t.after(() => flush("iptables -w -D FORWARD ! -s 192.0.2.1 -j REJECT"));
       await hosts.both("iptables -w -P FORWARD ACCEPT");
       await eventually(
         "Skein's rules are gone",
         async () => !(await hosts.sh("skein", "iptables -w -S")).includes("skeind"),
       );
-      await hosts.both("iptables -w -A FORWARD -j REJECT");
-      const named = /`-A FORWARD -j REJECT[^`]*` can block published ports [^;]*9002\/tcp/;
+      await hosts.both("iptables -w -A FORWARD ! -s 192.0.2.1 -j REJECT");
+      const named = /`-A FORWARD ! -s 192.0.2.1\/32 -j REJECT[^`]*` can block published ports [^;]*9002\/tcp/;
       await eventually("info warns", async () => named.test(await hosts.warnings()));
       assert.deepEqual(await hosts.reached("skein", clients.public, Object.values(ports)), []);
       assert.match((await skeinDoctor(hosts.lab, "skein", "--json")).stdout, named);

@@ -33,6 +33,7 @@ const restricted = saved("-A DOCKER-USER -i eth0 -o docker_gwbridge -j DROP");
 test("rules that keep their effect need no consent", () => {
   assert.equal(found(restricted, { atBoot: { "rules.v4": `${JUMP}-A DOCKER-USER -j DROP\n` } }), "");
   assert.equal(found(""), "");
+  assert.equal(found(saved("-A FORWARD -j REJECT --reject-with icmp-host-prohibited")), "");
 });
 
 test("rules whose effect changes need consent, and are named with their ports", () => {
