@@ -36,6 +36,8 @@ export interface Link {
   readonly master: number;
   /** IFLA_LINK: the peer's index for veth, the lower device for macvlan; 0 for none. */
   readonly peer: number;
+  /** `peer` is an index in another namespace. */
+  readonly isPeerElsewhere?: boolean;
   readonly alias: string;
   readonly promiscuous: boolean;
   /** The settings of a bridge port. */

@@ -374,6 +374,7 @@ class Controller implements NetworkController {
     const before = this.#core.cluster;
     await this.#parts.cluster.start(cluster);
     this.#gossipMayRun();
+    await this.#parts.siblingDevices.follow();
     await this.#parts.overlays.bringUpAll();
     if (!before || isDeepStrictEqual(before, cluster)) return;
     for (const network of this.#core.networks.values()) {

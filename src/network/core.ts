@@ -66,6 +66,8 @@ export class Core {
   pathMtu = ETHERNET_MTU;
   /** See `PlanInputs.tunnelEnd`. */
   tunnelEnd: TunnelEnd | undefined;
+  /** See `TunnelEnd.siblings`. */
+  siblingDevices: readonly string[] = [];
   /** See `PlanInputs.filtersFrames`. */
   filtersFrames = false;
   /** See `PlanInputs.isDenialPolicy`. */

@@ -18,6 +18,7 @@ import { HostLiveness } from "./discovery/liveness.ts";
 import { SandboxDns } from "./dns/sandbox-dns.ts";
 import { EndpointLifecycle } from "./endpoint-lifecycle.ts";
 import { FlowRecorder } from "./flows/recorder.ts";
+import { SiblingDevices } from "./maintenance/sibling-devices.ts";
 import { View } from "./inspect/view.ts";
 import { ConntrackUsage, tablesOf } from "./maintenance/conntrack-usage.ts";
 import { Firewalld, firewallCmd, firewalldTable } from "./maintenance/firewalld.ts";
@@ -106,6 +107,7 @@ export function assembleParts(core: Core) {
     sandboxGone: (sandbox) => presence.sandboxGone(sandbox),
   });
   const pathMtu = new PathMtu(core, () => cluster.hosts());
+  const siblingDevices = new SiblingDevices(core);
   const dataPaths = new DataPaths(core, cluster);
   const overlays = new Overlays(core, networks, sandboxes, cluster);
   const acknowledgements = new Acknowledgements({
@@ -235,6 +237,7 @@ export function assembleParts(core: Core) {
     await encryption.renew();
     await wireguard.follow();
     await pathMtu.follow();
+    await siblingDevices.follow();
   }
 
   return {
@@ -259,6 +262,7 @@ export function assembleParts(core: Core) {
     propagation,
     proxies,
     sandboxes,
+    siblingDevices,
     tables,
     traffic,
     periodicResync,

@@ -109,7 +109,7 @@ function networkProblems(network: EngineContext["network"], gossip: GossipView |
     found.push(problem("vxlan-stranger", { what, isMild: from.every(({ host }) => members.has(host)) }));
   }
   if (elsewhere > 0) {
-    const what = `${elsewhere} VXLAN packets were dropped: they arrived on an interface without the data path address`;
+    const what = `${elsewhere} VXLAN packets were dropped: they arrived on an interface that is not on the link of the data path address`;
     found.push(problem("vxlan-interface", { what }));
   }
   for (const { owner, count, max, refused } of network.fullConnectionTables()) {

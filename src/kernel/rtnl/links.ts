@@ -37,6 +37,7 @@ const IFLA_ADDRESS = 1;
 const IFLA_IFNAME = 3;
 const IFLA_MTU = 4;
 const IFLA_LINK = 5;
+const IFLA_LINK_NETNSID = 37;
 const IFLA_MASTER = 10;
 const IFLA_PROTINFO = 12;
 const IFLA_OPERSTATE = 16;
@@ -110,6 +111,7 @@ function parse({ type, body }: NetlinkMessage, stats: boolean): Link | undefined
     running: (flags & IFF_RUNNING) !== 0 && (oper === OPER_UP || oper === OPER_UNKNOWN),
     master: u32Of(attrs, IFLA_MASTER) ?? 0,
     peer: u32Of(attrs, IFLA_LINK) ?? 0,
+    ...(attrs.has(IFLA_LINK_NETNSID) && { isPeerElsewhere: true }),
     alias: textAttribute(attrs, IFLA_IFALIAS) ?? "",
     promiscuous: (u32Of(attrs, IFLA_PROMISCUITY) ?? 0) > 0,
     ...(textAttribute(info, IFLA_INFO_SLAVE_KIND) === "bridge" && { port: portOf(nested(info, IFLA_INFO_SLAVE_DATA)) }),

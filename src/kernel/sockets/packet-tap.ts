@@ -70,18 +70,30 @@ export interface PacketTap extends Disposable {
 
 /**
  * Captures on all devices of a namespace, from the IP header on: inbound packets before netfilter, and outbound packets
- * after it.
+ * after it. With a `protocol`, it captures only inbound packets, on the device that finally receives them.
  */
-export function openDeviceTap(ns: NetNs, filter: TapFilter): PacketTap {
+export function openDeviceTap(ns: NetNs, filter: TapFilter, protocol = ETH_P_ALL): PacketTap {
   // With protocol 0 the socket receives nothing until it is bound, and by then it has its filter.
   const fd = ns.run(() => libc.socket(AF_PACKET, libc.SOCK_DGRAM | libc.SOCK_NONBLOCK, 0));
   return tapOf(fd, () => {
     attachFilter(fd, filter);
-    const address = Buffer.alloc(20);
-    address.writeUInt16LE(AF_PACKET, 0);
-    address.writeUInt16BE(ETH_P_ALL, 2);
-    libc.bind(fd, address);
+    libc.bind(fd, linkAddress(protocol));
   });
+}
+
+/** A struct sockaddr_ll with the broadcast address. */
+function linkAddress(protocol: number, link = 0): Buffer {
+  const address = Buffer.alloc(20);
+  address.writeUInt16LE(AF_PACKET, 0);
+  address.writeUInt16BE(protocol, 2);
+  address.writeInt32LE(link, 4);
+  address.writeUInt8(6, 11);
+  return address.fill(0xff, 12, 18);
+}
+
+export function broadcastFrame(ns: NetNs, link: number, protocol: number, payload: Buffer): void {
+  const fd = ns.run(() => libc.socket(AF_PACKET, libc.SOCK_DGRAM | libc.SOCK_NONBLOCK, 0));
+  tapOf(fd, () => libc.sendto(fd, payload, linkAddress(protocol, link)))[Symbol.dispose]();
 }
 
 /**

@@ -163,7 +163,7 @@ export class Datapath {
     const overlays = [...core.networks.others()].filter(({ spec }) => spec.driver === "overlay");
     if (!cluster || (overlays.length === 0 && core.missing("overlay"))) return undefined;
     const hosts = [...overlays.flatMap(({ spec }) => this.#cluster.hostsOn(spec.id)), ...this.#cluster.members()];
-    const end = core.tunnelEnd ?? { address: cluster.dataPathAddress, wired: true };
+    const end = { address: cluster.dataPathAddress, wired: true, ...core.tunnelEnd, siblings: core.siblingDevices };
     return tunnelTable(cluster, hosts, end, [...bridgesOf(core).names, INGRESS_VETH_NAME], overlays.length > 0);
   }
 

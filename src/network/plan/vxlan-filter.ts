@@ -1,11 +1,11 @@
 /**
  * Table `inet skein-tunnels` filters inbound VXLAN. The kernel accepts any frame with a matching VNI from any sender.
- * This table accepts only the swarm's hosts, at the local VTEP address and on the interface that has it, so a container
+ * This table accepts only the swarm's hosts, at the local VTEP address and on the interfaces of its link, so a container
  * cannot impersonate a host. It keeps out foreign hosts on the same segment, but only encryption stops address spoofing
  * there.
  *
  * A VTEP address on a loopback or dummy device, as on hosts that announce it to their routers, belongs to no link. Its
- * packets may arrive on any interface except those of containers.
+ * packets may arrive on any interface except those of containers and the loopback device.
  *
  * The other hosts trust this host's address, and IPsec encrypts by addresses and ports alone. So the table also drops
  * forwarded packets for their tunnels that come from a container, or that have or get this host's address. VXLAN to
@@ -39,6 +39,8 @@ export interface TunnelEnd {
   readonly wired: boolean;
   /** That device, if known. */
   readonly device?: string;
+  /** The host's other devices on the same link. */
+  readonly siblings?: readonly string[];
   /** The device's GSO size limit, if it exceeds the default and tunnels can use it. */
   readonly gsoMax?: number;
 }
@@ -69,7 +71,8 @@ export function tunnelTable(
   // call, but IPv6 needs it because of extension headers.
   const tunnel = `${six ? "" : "ip protocol udp "}udp dport ${cluster.dataPathPort}`;
   const untracked = (side: string) => (hasTunnels ? [`${ip} ${side} ${end.address} ${tunnel} notrack accept`] : []);
-  const elsewhere = end.wired ? "fib daddr . iif type != local" : "iifname @inner";
+  const siblings = end.siblings?.length ? `iifname != { ${end.siblings.map((name) => `"${name}"`).join(", ")} } ` : "";
+  const elsewhere = end.wired ? [`${siblings}fib daddr . iif type != local`] : ["iifname @inner", 'iifname "lo"'];
   const nodes = `@hosts${six ? 6 : 4}`;
   const ownAddresses = new Set([end.address, cluster.dataPathAddress, cluster.advertiseAddress]);
   const fromHere = `${ip} saddr { ${[...ownAddresses].filter((address) => isIP(address) === (six ? 6 : 4)).join(", ")} }`;
@@ -80,7 +83,7 @@ export function tunnelTable(
     ...(end.wired && end.device !== undefined ? [`iifname "${end.device}" ${here}`] : []),
     "meta l4proto != udp accept",
     `udp dport != ${cluster.dataPathPort} accept`,
-    `${elsewhere} counter name elsewhere drop`,
+    ...elsewhere.map((match) => `${match} counter name elsewhere drop`),
     here,
     // A port probe tests the firewalls, also for a host that gossip does not know. No tunnel accepts its header.
     `@th,64,32 0x${portProbeMark.toString("hex", 0, 4)} accept`,

@@ -102,3 +102,40 @@ test("an address on the loopback device works from any interface; refused packet
     from: [{ host: "10.98.0.254", packets: 3 }],
   });
 });
+
+test("tunnel packets may arrive on a second interface of the same switch, but not on one of another network", async () => {
+  await using lab = await testLab(["h1", "h2"], "flux");
+  const [h1, h2] = lab.hosts;
+  assert.ok(h1 && h2);
+  const sh = async (host: TestHost, command: string) => {
+    const { code, out } = await host.run(command);
+    assert.equal(code, 0, out);
+    return out.trim();
+  };
+  await sh(h2, `ip link add eth1 type veth peer name second netns ${lab.dir}/hosts/switch`);
+  await sh(h2, `ip link add eth2 type veth peer name eth2 netns ${lab.dir}/hosts/h1`);
+  await sh(h2, "ip link add eth3 link eth0 type macvlan");
+  await lab.client("ip link set second master sw up");
+  await sh(h1, "ip link set eth2 up");
+  for (const n of [1, 2, 3]) await sh(h2, `ip addr add 10.97.${n}.2/24 dev eth${n} && ip link set eth${n} up`);
+  for (const device of ["all", "eth1", "eth2", "eth3"]) await sh(h2, `sysctl net.ipv4.conf.${device}.rp_filter=0`);
+  for (const [index, host] of lab.hosts.entries())
+    await join(host, index + 1, { bindAddress: host.address, advertiseAddress: host.address }, h1.address);
+  await eventually("the other container answers", () => reaches(h1, 1, "10.0.1.12"));
+  const refused = async () => (await h2.call<RefusedTunnels>("refusedTunnels")).elsewhere;
+  const sendTo = async (device: string, through: string) => {
+    const mac = await sh(h2, `ip -br link show ${device} | grep -oE '(..:){5}..'`);
+    await sh(h1, `ip neigh replace ${h2.address} lladdr ${mac} dev ${through} nud permanent`);
+    await sh(h1, `ip route replace ${h2.address} dev ${through} src ${h1.address}`);
+    return await reaches(h1, 1, "10.0.1.12");
+  };
+  for (const device of ["eth1", "eth3"]) assert.ok(await sendTo(device, "eth0"), device);
+  assert.equal(await refused(), 0);
+  assert.equal(await sendTo("eth2", "eth2"), false);
+  assert.ok((await refused()) > 0);
+
+  // The second interface moves to another network.
+  await lab.client("ip link set second nomaster");
+  for (let pass = 0; pass < 2; pass++) await h2.call("reconcile");
+  assert.match(await sh(h2, "nft list chain inet skein-tunnels input"), /iifname != (\{ )?"eth3"( \})? fib/);
+});
