@@ -13,6 +13,7 @@ import { assembleParts, ensureUserChain, type Parts } from "./wiring.ts";
 import { Core } from "./core.ts";
 import { encryptionMethods } from "./datapath/encryption.ts";
 import { decideDenialAsPolicy } from "./host-rules/final-denial.ts";
+import { firewallsOf } from "./host-rules/firewalls.ts";
 import { explain } from "./plan/explain.ts";
 import { attachedTo } from "./plan/inputs.ts";
 import { Restore } from "./restore.ts";
@@ -452,6 +453,10 @@ class Controller implements NetworkController {
 
   firewallDifferences() {
     return this.#parts.datapath.firewallDifferences();
+  }
+
+  firewalls() {
+    return firewallsOf(this.#core.namespaces.host.nft);
   }
 
   bridgeMismatch() {

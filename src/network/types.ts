@@ -424,6 +424,9 @@ export interface NetworkController extends AsyncDisposable {
 
   firewallDifferences(): FirewallDifference[];
 
+  /** The firewalls that filter this host's input. */
+  firewalls(): import("../base/net/firewall-advice.ts").HostFirewall[];
+
   /** Why the default bridge lacks the addresses that the settings ask for. */
   bridgeMismatch(): BridgeMismatch | undefined;
 

@@ -203,6 +203,10 @@ test("closed ports and an MTU black hole are named", async () => {
     "manager-port manager: TCP port 2377 is not reachable from worker-1 to manager",
     "mtu manager: large packets on network ingress are lost between manager and worker-1",
   ]);
+  assert.match(
+    findings.find(({ code }) => code === "manager-port-closed")?.remedy ?? "",
+    new RegExp(`On manager: With nftables, run .sudo nft "insert rule .* ${from} tcp dport \\{ 2377 \\} accept"`),
+  );
   // The inner packet has 30 bytes less than the UDP datagram.
   assert.match(findings.find(({ check }) => check === "mtu")?.why ?? "", /MTU is 1450, but only 11(6[2-9]|70) bytes/);
 });

@@ -52,6 +52,14 @@ const hostFacts = z.object({
   packages: z.record(z.string(), z.string()),
 });
 
+/** These names become part of a command. */
+const nftName = z.string().regex(/^[\w./-]+$/);
+
+const firewall = z.union([
+  z.object({ kind: z.enum(["ufw", "firewalld", "iptables"]) }),
+  z.object({ kind: z.literal("nftables"), family: nftName, table: nftName, chain: nftName }),
+]);
+
 export const nodeFacts = z.object({
   version: z.string(),
   /** The node's wall clock when the request arrived and when the response left. */
@@ -61,6 +69,9 @@ export const nodeFacts = z.object({
   isManager: z.boolean(),
   /** The advertised address; "" outside a swarm. */
   address: z.string(),
+  dataPathAddress: z.string().optional(),
+  /** The firewalls that filter the host's input. */
+  firewalls: z.array(firewall).optional().catch(undefined),
   certificate: z.object({ notBefore: time, notAfter: time }).optional(),
   problems: z.array(
     z.object({

@@ -7,6 +7,7 @@ import { aboutHost, type FindingSubject, finding, subjectOf } from "../health/fi
 import { type BrokenLink, endsOf, groupLinks } from "../health/links.ts";
 import type { Finding } from "../health/types.ts";
 import type { DoctorFacts } from "./facts.ts";
+import { withPortAdvice } from "./port-advice.ts";
 import type { CheckOutcome } from "./types.ts";
 
 /**
@@ -81,17 +82,25 @@ export function exceptPairs(
   return links.filter(({ from, to }) => !pairs.has(pairKey(from, to)));
 }
 
-function closedPort(check: "manager" | "gossip", port: string, links: readonly BrokenLink[], why: string): Finding[] {
+function closedPort(
+  facts: DoctorFacts,
+  check: "manager" | "gossip",
+  [protocol, number]: readonly ["tcp" | "udp", number],
+  links: readonly BrokenLink[],
+  why: string,
+): Finding[] {
+  const port = `${protocol.toUpperCase()} port ${number}`;
   return groupLinks(links).map((group) => {
     const ends = endsOf(group);
     const key = `${port}/${group.direction}`;
-    return finding(`${check}-port-closed`, group.center, {
+    const found = finding(`${check}-port-closed`, group.center, {
       what: `${port} is not reachable ${ends}`,
       why,
       port,
       ends,
       key,
     });
+    return withPortAdvice(found, facts, group, { [protocol]: [number] });
   });
 }
 
@@ -118,8 +127,9 @@ export function checkManagerPort(facts: DoctorFacts): CheckOutcome {
   const closed = [...Map.groupBy(failed, ({ port }) => port)].flatMap(([port, same]) => {
     const links = same.map(({ from, to }) => ({ from, to: to.subject, isDirected: true }));
     return closedPort(
+      facts,
       "manager",
-      `TCP port ${port}`,
+      ["tcp", Number(port)],
       links,
       "nodes get their tasks, and managers replicate, on this port",
     );
@@ -128,9 +138,12 @@ export function checkManagerPort(facts: DoctorFacts): CheckOutcome {
   const cutOff = facts.checked
     .flatMap(({ facts: { gossip } }) => gossip.peers.filter(({ udp }) => udp).map(({ address }) => hostAt(address)))
     .filter(({ isDown }) => isDown)
-    .map(({ subject }) =>
-      finding("manager-session", subject, { what: "its daemon responds to gossip, but has no session with a manager" }),
-    );
+    .map(({ subject: center }) => {
+      const what = "its daemon responds to gossip, but has no session with a manager";
+      const others = facts.checked.filter((node) => node.facts.isManager).map(({ subject }) => subject);
+      const group = { center, others, direction: "outbound" } as const;
+      return withPortAdvice(finding("manager-session", center, { what }), facts, group, { tcp: [2377] });
+    });
   const observed = probes.length > 0 ? `${count(probes.length, "TCP connection")} to managers tried` : "";
   return { findings: [...wrong, ...closed, ...cutOff], observed, skipped: "no other node was asked" };
 }
@@ -186,8 +199,8 @@ export function checkGossip(facts: DoctorFacts): CheckOutcome {
         why: "no node's connections to the managers come from it",
       }),
     ),
-    ...closedPort("gossip", "TCP port 7946", [...tcp, ...blockedLinks(facts, "gossip-tcp")], effect),
-    ...closedPort("gossip", "UDP port 7946", [...udp, ...exceptPairs(blockedLinks(facts, "gossip-udp"), udp)], effect),
+    ...closedPort(facts, "gossip", ["tcp", 7946], [...tcp, ...blockedLinks(facts, "gossip-tcp")], effect),
+    ...closedPort(facts, "gossip", ["udp", 7946], [...udp, ...exceptPairs(blockedLinks(facts, "gossip-udp"), udp)], effect),
   ];
   const observed = probes.length > 0 ? `${count(probes.length, "peer")} probed on port 7946` : "";
   return {

@@ -68,6 +68,8 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
     resolvers,
     isManager: local?.isManager ?? false,
     address: local?.nodeAddr ?? "",
+    dataPathAddress: ctx.network.cluster()?.dataPathAddress,
+    firewalls: firewallsIfKnown(ctx),
     ...(local?.certificate && { certificate: local.certificate }),
     listeners: listenersOf(ctx),
     sentAt: ctx.clock.now(),
@@ -102,6 +104,16 @@ function hiddenPrograms({ network: { view }, registry }: EngineContext): HostPro
     return `port ${port}/${protocol} of ${shown(owners)} hides ${program}, which listens on that port of the host`;
   });
   return [...new Set(texts)].slice(0, MAX_LISTED).map((what) => problem("port-hides-program", { what }));
+}
+
+/** They only improve a remedy, so a host that cannot list them still reports its other facts. */
+function firewallsIfKnown({ network, log }: EngineContext): NodeFacts["firewalls"] {
+  try {
+    return network.firewalls();
+  } catch (error) {
+    log.warn("failed to list the host's firewalls; the doctor's remedies will have no commands for them", { error });
+    return undefined;
+  }
 }
 
 function natNote(local: LocalNode | undefined): HostProblem[] {

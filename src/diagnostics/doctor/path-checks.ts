@@ -13,6 +13,7 @@ import type { Finding } from "../health/types.ts";
 import { dataChannelsOf } from "./blocked-ports.ts";
 import type { DoctorFacts } from "./facts.ts";
 import { blockedLinks, exceptPairs, hostFinder, pairKey } from "./network-checks.ts";
+import { dataPathTraffic, withPortAdvice } from "./port-advice.ts";
 import type { CheckOutcome } from "./types.ts";
 
 /** Lists the data paths that the nodes probed, with both ends identified. Omits paths to nodes that are down. */
@@ -97,15 +98,16 @@ function portFindings(facts: DoctorFacts, paths: Surveyed): Finding[] {
       state === "blocked" || (state === "ok" && channel !== "wireguard");
     const settled = paths.filter((path) => path.encryption === encryption && isSettled(path));
     const known = settled.map(({ reporter, peer }) => ({ from: reporter, to: peer }));
-    return groupLinks(exceptPairs(blockedLinks(facts, channel), known)).map((group) =>
-      finding("path-blocked", group.center, {
+    return groupLinks(exceptPairs(blockedLinks(facts, channel), known)).map((group) => {
+      const found = finding("path-blocked", group.center, {
         what: `${port} is not reachable ${endsOf(group)}`,
         why: "overlay networks carry their traffic on it",
         key: `${encryption}/${group.direction}`,
         traffic: port,
         ends: endsOf(group),
-      }),
-    );
+      });
+      return withPortAdvice(found, facts, group, dataPathTraffic(facts, encryption));
+    });
   });
 }
 
@@ -152,7 +154,8 @@ export function checkDataPath(facts: DoctorFacts): CheckOutcome {
   const plaintext = plaintextOutcome(facts, paths);
   return {
     findings: [
-      ...pathFindings(blocked, facts.dataPathPort),
+      ...pathFindings(blocked, facts.dataPathPort, (found, group, encryption) =>
+ withPortAdvice(found, facts, group, dataPathTraffic(facts, encryption))),
       ...portFindings(facts, paths),
       ...lossFindings(paths),
       ...tcpFindings(paths),

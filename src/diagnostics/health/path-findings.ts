@@ -3,7 +3,7 @@ import type { BlockedPath } from "#proto/docker/swarmkit/objects_pb.js";
 import { WIREGUARD_PORT } from "../../base/net/port-probe.ts";
 import { shown } from "../../base/text.ts";
 import { finding, type FindingSubject } from "./findings.ts";
-import { type BrokenLink, endsOf, groupLinks } from "./links.ts";
+import { type BrokenLink, endsOf, groupLinks, type LinkGroup } from "./links.ts";
 import type { Finding } from "./types.ts";
 
 export interface ReportedPath extends Pick<BlockedPath, "network" | "encryption" | "direction"> {
@@ -27,19 +27,24 @@ function transportOf(encryption: string, port: number): { readonly traffic: stri
   return { traffic: "overlay traffic", needs: `UDP port ${port}` };
 }
 
-/** `port`: the swarm's data path port. */
-export function pathFindings(paths: readonly ReportedPath[], port: number): Finding[] {
+/** `port` is the swarm's data path port. `complete` can add what only its caller knows. */
+export function pathFindings(
+  paths: readonly ReportedPath[],
+  port: number,
+  complete = (found: Finding, _group: LinkGroup, _encryption: string) => found,
+): Finding[] {
   return [...Map.groupBy(paths, ({ encryption }) => encryption)].flatMap(([encryption, same]) => {
     const { traffic, needs } = transportOf(encryption, port);
     const networks = shown([...new Set(same.map(({ network }) => network))].sort());
-    return groupLinks(same.flatMap(linksOf)).map((group) =>
-      finding("path-blocked", group.center, {
+    return groupLinks(same.flatMap(linksOf)).map((group) => {
+      const found = finding("path-blocked", group.center, {
         what: `${traffic} ${endsOf(group)} is blocked${group.direction === "both" ? " in both directions" : ""}`,
         why: `the hosts respond, but probes on network ${networks} are lost`,
         key: `${encryption}/${group.direction}`,
         traffic: needs,
         ends: endsOf(group),
-      }),
-    );
+      });
+      return complete(found, group, encryption);
+    });
   });
 }

@@ -55,7 +55,7 @@ interface ReusedListing {
   readonly outline: string;
 }
 
-function foreignChains(nft: Nft) {
+export function foreignChains(nft: Nft) {
   const chains = ((nft.list("chains") ?? []) as Partial<ChainItem>[]).flatMap(({ chain }) => chain ?? []);
   return (
     chains
@@ -64,6 +64,9 @@ function foreignChains(nft: Nft) {
       .filter(({ id, table }) => /^(ip6?|inet) [\w./-]+$/.test(id) && !table.startsWith(TABLE_PREFIX))
   );
 }
+
+export const filtersInput = (nft: Nft, { hook, type, policy, family, table, name }: ChainItem["chain"]): boolean =>
+  hook === "input" && type === "filter" && (policy === "drop" || nft.rules({ family, name: table }, name).length > 0);
 
 /**
  * Whether a table has rules other than Skein's accept rules and its jumps to the operator's chains. On most hosts it
@@ -122,12 +125,7 @@ export class HostRulesReader {
       ({ family, table }) => family !== "ip6" && hasForeignRules(this.#nft, { family, name: table }),
     );
     const forwardTables = new Set(withRules.map(({ id }) => id));
-    const filtering = chains.filter(
-      ({ hook, type, policy, family, table, name }) =>
-        hook === "input" &&
-        type === "filter" &&
-        (policy === "drop" || this.#nft.rules({ family, name: table }).some(({ chain }) => chain === name)),
-    );
+    const filtering = chains.filter((chain) => filtersInput(this.#nft, chain));
     const inputTables = new Set(filtering.map(({ id }) => id));
     const input = new Map<string, { readonly source: string; readonly table: InputTable }>();
     const addInput = (name: string, source: string, parse: () => InputTable) => {

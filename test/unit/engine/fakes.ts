@@ -335,6 +335,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     fullConnectionTables: () => [],
     obstacles: () => [],
     firewallDifferences: () => [],
+    firewalls: () => [],
     missingCapabilities: () => [],
     bridgeMismatch: () => undefined,
     resolverProblem: () => undefined,
