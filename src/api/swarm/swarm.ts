@@ -64,7 +64,7 @@ export function swarmRoutes(api: SwarmApi): ApiRoute[] {
       const encryption =
         body.DefaultEncryption ||
         api.defaultEncryption ||
-        encryptionForAddress(addresses.dataPathAddr || parseHostPort(addresses.advertiseAddr).host);
+        encryptionForAddress(addresses.dataPathAddr || parseHostPort(addresses.advertiseAddr).host, api.interfaces());
       if (!isDefaultEncryption(encryption)) throw invalid("DefaultEncryption: expected wireguard or none");
       const id = await nodeOf(api).init({
         ...addresses,

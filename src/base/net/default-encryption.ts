@@ -1,6 +1,6 @@
 /** The names and the first choice of a swarm's default encryption. Pure. */
 import { isPublic } from "../policy/destinations.ts";
-import { contains, parseCidr, parseIp } from "./address.ts";
+import { canonicalIp, contains, parseCidr, parseIp } from "./address.ts";
 
 export const defaultEncryptions = ["wireguard", "none"] as const;
 export type DefaultEncryption = (typeof defaultEncryptions)[number];
@@ -29,8 +29,26 @@ const exampleSubnets = [
   "3fff::/20",
 ].flatMap((text) => parseCidr(text)?.subnet ?? []);
 
-/** The default of a swarm that `swarm init` creates with this data path address, unless the user has chosen one. */
-export function encryptionForAddress(address: string): DefaultEncryption {
+interface AddressedInterface {
+  readonly name: string;
+  /** The kind of link, as rtnetlink names it. */
+  readonly kind: string;
+  readonly addresses: readonly string[];
+}
+
+const isEncryptedInterface = ({ name, kind }: AddressedInterface): boolean =>
+  kind === "wireguard" || /^tailscale\d*$/.test(name);
+
+/**
+ * The default of a swarm that `swarm init` creates with this data path address, unless the user has chosen one.
+ * `interfaces` are the host's. Traffic over WireGuard or Tailscale is not encrypted twice.
+ */
+export function encryptionForAddress(
+  address: string,
+  interfaces: readonly AddressedInterface[] = [],
+): DefaultEncryption {
+  const own = canonicalIp(address) ?? address;
+  if (interfaces.some((found) => found.addresses.includes(own) && isEncryptedInterface(found))) return "none";
   const ip = parseIp(address);
   return ip && isPublic(ip) && !exampleSubnets.some((subnet) => contains(subnet, ip)) ? "wireguard" : "none";
 }

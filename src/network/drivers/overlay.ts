@@ -14,6 +14,11 @@ const espOverhead = { around: 24, trailer: 2 } as const;
 /** WireGuard overhead in bytes: header 16, authentication tag 16, UDP 8, and IPv4 20 or IPv6 40. */
 export const wireguardOverhead = (dataPathAddress = ""): number => (dataPathAddress.includes(":") ? 80 : 60);
 
+/** The WireGuard device carries IPv6, so it cannot have a smaller MTU. */
+export const MIN_WIREGUARD_MTU = 1280;
+/** WireGuard pads a packet to a multiple of this, though not beyond its device's MTU. */
+const WIREGUARD_BLOCK = 16;
+
 /** The properties of the underlay network that determine an overlay's MTU. */
 export interface Underlay {
   readonly pathMtu: number;
@@ -90,16 +95,23 @@ export function parseOverlay(spec: OverlaySpec, underlay: Underlay = anyUnderlay
     dual,
     gateway6,
     encryption: encryptionOf(spec),
-    mtu: innerMtu(underlayMtu(spec, underlay), encryptionOf(spec), underlay.cluster?.dataPathAddress),
+    mtu: innerMtu(underlayMtu(spec, underlay), encryptionOf(spec), underlay),
   };
 }
 
 /** Returns the container MTU: the underlay MTU minus the tunnel overhead. */
-function innerMtu(outer: number, encryption: EncryptionMode, dataPathAddress: string | undefined): number {
+function innerMtu(outer: number, encryption: EncryptionMode, { cluster, pathMtu }: Underlay): number {
+  const dataPathAddress = cluster?.dataPathAddress;
   const around = vxlanOverhead(dataPathAddress);
   if (encryption === "none") return outer - around;
-  // Hosts use IPv6 addresses inside the WireGuard tunnel.
-  if (encryption === "wireguard") return outer - wireguardOverhead(dataPathAddress) - vxlanOverhead("::");
+  if (encryption === "wireguard") {
+    const overhead = wireguardOverhead(dataPathAddress);
+    const room = Math.max(outer, pathMtu) - overhead;
+    // On a narrow path, such as Tailscale's, the device's MTU does not keep the padding within the path's.
+    const fitting = room < MIN_WIREGUARD_MTU ? room - (room % WIREGUARD_BLOCK) : room;
+    // Hosts use IPv6 addresses inside the WireGuard tunnel.
+    return Math.min(outer - overhead, fitting) - vxlanOverhead("::");
+  }
   const header = dataPathAddress?.includes(":") ? 40 : 20;
   const payload = outer - header - espOverhead.around;
   return payload - (payload % 4) - espOverhead.trailer - (around - header);

@@ -2,7 +2,7 @@
  * Plans the namespace `wireguard`. It contains only the host's WireGuard device, and is the underlay of the VXLAN
  * tunnels of WireGuard-encrypted overlays (`wireguard.ts`).
  */
-import { type Underlay, underlayMtu, wireguardOverhead } from "../drivers/overlay.ts";
+import { MIN_WIREGUARD_MTU, type Underlay, underlayMtu, wireguardOverhead } from "../drivers/overlay.ts";
 import type { NetworkState } from "../state.ts";
 import { ALIAS_PREFIX, emptyPlan, type NamespacePlan } from "./types.ts";
 import {
@@ -15,9 +15,6 @@ import {
   type WireguardInputs,
 } from "./wireguard.ts";
 
-/** The minimum MTU of IPv6. */
-const MIN_MTU = 1280;
-
 export function planWireguard(
   world: Omit<WireguardInputs, "inside">,
   networks: readonly NetworkState[],
@@ -25,7 +22,7 @@ export function planWireguard(
 ): NamespacePlan {
   const { key } = world;
   const outer = Math.max(...networks.map(({ spec }) => underlayMtu(spec, underlay)));
-  const mtu = Math.max(MIN_MTU, outer - wireguardOverhead(underlay.cluster?.dataPathAddress));
+  const mtu = Math.max(MIN_WIREGUARD_MTU, outer - wireguardOverhead(underlay.cluster?.dataPathAddress));
   return {
     ...emptyPlan(WIREGUARD_KEY, "the underlay of WireGuard-encrypted overlay networks", "ours"),
     links: [

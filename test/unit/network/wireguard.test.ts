@@ -156,3 +156,15 @@ test("plaintext VXLAN with these networks' VNIs is dropped and counted", () => {
   // Kernels without IPsec have WireGuard, too.
   assert.doesNotMatch(dropPlaintextTable(4789, [], [4097]).body, /ipsec/);
 });
+
+test("a full packet fits every path, also with WireGuard's padding", () => {
+  for (let pathMtu = 1200; pathMtu <= 1500; pathMtu++) {
+    const underlay = { pathMtu, cluster: own };
+    const { links } = planWireguard(wireguard, [encrypted], underlay);
+    const device = links.find((link) => link.kind === "wireguard");
+    assert.ok(device?.kind === "wireguard");
+    const inner = parseOverlay(encrypted.spec, underlay).mtu + 70;
+    const sent = Math.min(device.mtu, Math.ceil(inner / 16) * 16) + 60;
+    assert.ok(sent <= pathMtu && sent > pathMtu - 16, `${sent} bytes on a path of ${pathMtu}`);
+  }
+});

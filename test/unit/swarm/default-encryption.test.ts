@@ -106,3 +106,10 @@ test("in a large swarm every host is probed, with work that grows linearly", asy
   assert.ok((await probe(100, () => false)).calls <= 300);
   assert.equal((await probe(100, (_from, to, channel) => to === 57 && channel === "wireguard")).links.length, 8);
 });
+
+test("a data path over WireGuard or Tailscale is not encrypted a second time", () => {
+  const on = (name: string, kind: string, address = "2a01::1") =>
+    encryptionForAddress("2a01:0::1", [{ name, kind, addresses: [address] }]);
+  assert.deepEqual([on("vpn", "wireguard"), on("tailscale0", "tun")], ["none", "none"]);
+  assert.deepEqual([on("wg0", ""), on("tun0", "tun"), on("vpn", "wireguard", "2a01::2")], Array(3).fill("wireguard"));
+});
