@@ -200,7 +200,13 @@ export function checkGossip(facts: DoctorFacts): CheckOutcome {
       }),
     ),
     ...closedPort(facts, "gossip", ["tcp", 7946], [...tcp, ...blockedLinks(facts, "gossip-tcp")], effect),
-    ...closedPort(facts, "gossip", ["udp", 7946], [...udp, ...exceptPairs(blockedLinks(facts, "gossip-udp"), udp)], effect),
+    ...closedPort(
+      facts,
+      "gossip",
+      ["udp", 7946],
+      [...udp, ...exceptPairs(blockedLinks(facts, "gossip-udp"), udp)],
+      effect,
+    ),
   ];
   const observed = probes.length > 0 ? `${count(probes.length, "peer")} probed on port 7946` : "";
   return {

@@ -155,7 +155,8 @@ export function checkDataPath(facts: DoctorFacts): CheckOutcome {
   return {
     findings: [
       ...pathFindings(blocked, facts.dataPathPort, (found, group, encryption) =>
- withPortAdvice(found, facts, group, dataPathTraffic(facts, encryption))),
+        withPortAdvice(found, facts, group, dataPathTraffic(facts, encryption)),
+      ),
       ...portFindings(facts, paths),
       ...lossFindings(paths),
       ...tcpFindings(paths),

@@ -111,7 +111,7 @@ function parse({ type, body }: NetlinkMessage, stats: boolean): Link | undefined
     running: (flags & IFF_RUNNING) !== 0 && (oper === OPER_UP || oper === OPER_UNKNOWN),
     master: u32Of(attrs, IFLA_MASTER) ?? 0,
     peer: u32Of(attrs, IFLA_LINK) ?? 0,
-    ...(attrs.has(IFLA_LINK_NETNSID) && { isPeerElsewhere: true }),
+    ...(attrs.get(IFLA_LINK_NETNSID) && { isPeerElsewhere: true }),
     alias: textAttribute(attrs, IFLA_IFALIAS) ?? "",
     promiscuous: (u32Of(attrs, IFLA_PROMISCUITY) ?? 0) > 0,
     ...(textAttribute(info, IFLA_INFO_SLAVE_KIND) === "bridge" && { port: portOf(nested(info, IFLA_INFO_SLAVE_DATA)) }),

@@ -38,5 +38,5 @@ export async function devicesHearing(ns: NetNs, link: Link, address: string, clo
 }
 
 /** Identifies the port through which a device is attached. A macvlan device shares its parent's, but not its broadcasts. */
-export const portOf = ({ kind, index, peer, isPeerElsewhere }: Link): number =>
+export const attachmentOf = ({ kind, index, peer, isPeerElsewhere }: Link): number =>
   kind === "macvlan" && !isPeerElsewhere ? peer : index;

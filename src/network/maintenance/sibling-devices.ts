@@ -5,7 +5,7 @@
 import { messageOf } from "../../base/errors.ts";
 import { currentNetNs } from "../../kernel/netns.ts";
 import { familyOf } from "../../kernel/sockets/inet.ts";
-import { devicesHearing, portOf } from "../../kernel/sockets/same-link.ts";
+import { devicesHearing, attachmentOf } from "../../kernel/sockets/same-link.ts";
 import type { Link } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
 import { bridgesOf } from "../plan/bridges.ts";
@@ -40,7 +40,7 @@ export class SiblingDevices {
     const addrs = rtnl.addrs();
     const gateways = new Set(bridgesOf(this.#core).addrs.map((addr) => addr.address));
     const bridges = new Set(addrs.filter((addr) => gateways.has(addr.address)).map(({ link }) => link));
-    const others = [...new Set([portOf(own), ...addrs.map(({ link }) => link)]).difference(bridges)]
+    const others = [...new Set([attachmentOf(own), ...addrs.map(({ link }) => link)]).difference(bridges)]
       .flatMap((index) => (index !== own.index && rtnl.link(index)) || [])
       // nft has no way to quote an unusual name.
       .filter((link) => isEthernet(link) && link.name !== INGRESS_VETH_NAME && /^[\w.-]+$/.test(link.name));
@@ -50,6 +50,8 @@ export class SiblingDevices {
       log.debug("failed to search for other devices on the data path's link", { error: messageOf(error) });
       return [];
     });
-    return others.filter((link) => hearing.includes(link.index) || portOf(link) === portOf(own)).map(({ name }) => name);
+    return others
+      .filter((link) => hearing.includes(link.index) || attachmentOf(link) === attachmentOf(own))
+      .map(({ name }) => name);
   }
 }

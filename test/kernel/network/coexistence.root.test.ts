@@ -204,7 +204,9 @@ for (const variant of ["nft", "legacy"] as const) {
     const isOpen = async (port: number) => (await lab.client(ask(host.address, port))).out === "hello\n";
     const reject = "-A FORWARD -j REJECT --reject-with icmp-host-prohibited";
     const load = (...rules: string[]) =>
-      sh(`echo '${["*filter", ":FORWARD ACCEPT", ":DOCKER-USER -", ...rules, "COMMIT"].join("\n")}' | iptables-restore -w`);
+      sh(
+        `echo '${["*filter", ":FORWARD ACCEPT", ":DOCKER-USER -", ...rules, "COMMIT"].join("\n")}' | iptables-restore -w`,
+      );
     const restart = async (settings = {}, isUpgrade = false) => {
       await host.kill();
       if (isUpgrade) rmSync(`${lab.dir}/h1-state/forwarding.json`);
@@ -249,7 +251,7 @@ for (const variant of ["nft", "legacy"] as const) {
     await load(reject);
     await restart();
     assert.equal(await isOpen(8080), false, "the host had one");
-    assert.match(await warnings(), /firewall-stricter/);
+    await eventually("the rule is reported", async () => (await warnings()).includes("firewall-stricter"));
     await restart({ isDenialPolicy: true });
     assert.ok(await isOpen(8080));
     await load(reject);

@@ -418,7 +418,11 @@ test("the warnings about a task's pinned data are a finding until the task ends"
 
 test("the remedy of a blocked port has the commands of the receiving node's firewall", () => {
   const subject = (id: string) => ({ kind: "node", about: id, name: id }) as const;
-  const sender: Partial<NodeFacts> = { address: "192.0.2.2", dataPathAddress: "10.0.0.2", firewalls: [{ kind: "ufw" }] };
+  const sender: Partial<NodeFacts> = {
+    address: "192.0.2.2",
+    dataPathAddress: "10.0.0.2",
+    firewalls: [{ kind: "ufw" }],
+  };
   const remedy = (channel: "gossip-tcp" | "wireguard", firewalls: NodeFacts["firewalls"]) => {
     const blockedPorts = [{ from: subject("b"), to: subject("a"), source: "192.0.2.2", address: "ip-a", channel }];
     return report({ a: { firewalls }, b: sender, rest: { blockedPorts } }).findings[0]?.remedy ?? "";
@@ -427,6 +431,9 @@ test("the remedy of a blocked port has the commands of the receiving node's fire
     remedy("gossip-tcp", [{ kind: "iptables" }]),
     / On a: With iptables, run `sudo iptables -I INPUT -s 192.0.2.2 -p tcp .*7946 -j ACCEPT`/,
   );
-  assert.match(remedy("wireguard", [{ kind: "firewalld" }]), /firewall-cmd .*address=10.0.0.2 port port=51872 protocol=udp/);
+  assert.match(
+    remedy("wireguard", [{ kind: "firewalld" }]),
+    /firewall-cmd .*address=10.0.0.2 port port=51872 protocol=udp/,
+  );
   for (const firewalls of [[], undefined]) assert.match(remedy("gossip-tcp", firewalls), /^Allow TCP port 7946 [^`]*$/);
 });
