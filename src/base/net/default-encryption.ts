@@ -36,7 +36,7 @@ interface AddressedInterface {
   readonly addresses: readonly string[];
 }
 
-const isEncryptedInterface = ({ name, kind }: AddressedInterface): boolean =>
+export const isEncryptedInterface = ({ name, kind }: Pick<AddressedInterface, "name" | "kind">): boolean =>
   kind === "wireguard" || /^tailscale\d*$/.test(name);
 
 /**

@@ -1,7 +1,7 @@
 /** Logs in to hosts and reads their state, without changing it. */
 import { invalid, messageOf } from "../../base/errors.ts";
 import { parseCidr, type Subnet } from "../../base/net/address.ts";
-import { defaultEncryptions } from "../../base/net/default-encryption.ts";
+import { defaultEncryptions, isEncryptedInterface } from "../../base/net/default-encryption.ts";
 import { FIREWALL_SURVEY, parseFirewalls } from "./firewalls.ts";
 import type { HostSession, HostSessions } from "./session.ts";
 import { type HostEngine, readHostEngine } from "./swarm.ts";
@@ -58,8 +58,9 @@ export interface VpnInterface {
 /** An address does not show a VPN: providers and carriers also use Tailscale's range, 100.64.0.0/10. */
 function vpnInterfaces(addresses: readonly string[][], links: readonly string[][]): VpnInterface[] {
   return addresses.flatMap(([, device = "", , cidr = ""]) => {
-    const [kind] = links.find(([, , name]) => name?.replace(/@.*|:$/, "") === device) ?? [];
-    const protocol = kind === "wireguard" ? "WireGuard" : /^tailscale\d*$/.test(device) ? "Tailscale" : undefined;
+    const [kind = ""] = links.find(([, , name]) => name?.replace(/@.*|:$/, "") === device) ?? [];
+    const known = kind === "wireguard" ? "WireGuard" : "Tailscale";
+    const protocol = isEncryptedInterface({ name: device, kind }) ? known : undefined;
     return kind || protocol ? { address: cidr.replace(/\/\d+$/, ""), device, protocol } : [];
   });
 }
