@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { notFound } from "../base/errors.ts";
+import type { StackChange } from "../base/net/stack-names.ts";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import { hasKernelFeature } from "../kernel/feature.ts";
@@ -130,6 +131,10 @@ class Controller implements NetworkController {
 
   setWireguardHosts(hosts: readonly WireguardHost[] | undefined): Promise<void> {
     return this.#parts.wireguard.setHosts(hosts);
+  }
+
+  updateStacks(changes: readonly StackChange[], isComplete: boolean): void {
+    this.#parts.names.updateStacks(changes, isComplete);
   }
 
   async create(spec: NetworkSpec, options: { lbAddress?: string } = {}): Promise<NetworkSpec> {
@@ -423,6 +428,7 @@ class Controller implements NetworkController {
     await this.#parts.cluster.stop();
     await this.#parts.encryption.setKeys([]);
     await this.#parts.wireguard.setHosts(undefined);
+    this.updateStacks([], true);
     // The VXLAN filter outlives the last overlay network.
     await this.#core.settle(["host"], "tables");
   }

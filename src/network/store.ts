@@ -3,13 +3,15 @@
  * survive a power loss (networks, cluster membership) is fsynced. Address leases are not stored separately; they are
  * derived from the endpoints.
  */
+import { hash } from "node:crypto";
 import { mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
 import * as z from "zod";
+import { type Logger, nullLogger } from "../base/log.ts";
+import type { StackEntry, StackTable } from "../base/net/stack-names.ts";
 import { DurableFiles } from "../base/storage/durable-files.ts";
 import { readFileIfAny, replaceFile, TEMPORARY_SUFFIX, writeFileAtomic } from "../base/storage/file.ts";
 import { parseDocument } from "../base/storage/storage-versions.ts";
-import { type Logger, nullLogger } from "../base/log.ts";
 import { type UnreadableRecord, unreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { NetworkState, SandboxState } from "./state.ts";
 import type { ClusterNetworking, NetworkSpec, WireguardHost } from "./types.ts";
@@ -162,6 +164,18 @@ const wireguardHosts = z.array(
   z.object({ publicKey: z.string(), port: z.number(), address: z.string(), seen: z.string() }),
 );
 
+const stack = z.object({
+  name: z.string(),
+  services: z.array(
+    z.object({
+      id: z.string(),
+      name: z.string(),
+      networks: z.array(z.object({ id: z.string(), aliases: z.array(z.string()) })),
+      isRemoved: z.boolean(),
+    }),
+  ),
+});
+
 const records = z.array(
   z.object({
     table: z.string(),
@@ -186,6 +200,7 @@ export class NetworkStore {
   readonly #networks: string;
   readonly #sandboxes: string;
   readonly #records: string;
+  readonly #stacks: string;
   readonly #cluster: string;
   readonly #forwarding: string;
   readonly #wireguard: string;
@@ -198,6 +213,7 @@ export class NetworkStore {
     this.#networks = join(dir, "networks");
     this.#sandboxes = join(dir, "sandboxes");
     this.#records = join(dir, "records");
+    this.#stacks = join(dir, "stacks");
     this.#cluster = join(dir, "cluster.json");
     this.#forwarding = join(dir, "forwarding.json");
     this.#wireguard = join(dir, "wireguard.json");
@@ -206,8 +222,9 @@ export class NetworkStore {
     mkdirSync(this.#networks, { recursive: true, mode: 0o700 });
     mkdirSync(this.#sandboxes, { recursive: true, mode: 0o700 });
     mkdirSync(this.#records, { recursive: true, mode: 0o700 });
+    mkdirSync(this.#stacks, { recursive: true, mode: 0o700 });
     // A daemon that was killed during a write leaves a temporary file.
-    for (const parent of [dir, this.#records]) {
+    for (const parent of [dir, this.#records, this.#stacks]) {
       for (const file of readdirSync(parent)) if (file.endsWith(TEMPORARY_SUFFIX)) this.#forget(join(parent, file));
     }
   }
@@ -264,6 +281,18 @@ export class NetworkStore {
     else rmSync(this.#wireguard, { force: true });
   }
 
+  /** Returns the services of the tasks' stacks, as the managers last sent them. */
+  stacks(): StackTable {
+    return new Map(this.#read("stack", this.#stacks, stack).map(({ name, services }) => [name, services]));
+  }
+
+  /** Does not fsync, like `saveSandbox`. The name is any label value, so the file is named by its hash. */
+  saveStack(name: string, services: readonly StackEntry[] | undefined): void {
+    const path = join(this.#stacks, fileOf(hash("sha256", name)));
+    if (services) replaceFile(path, JSON.stringify({ name, services }));
+    else this.#forget(path);
+  }
+
   /** Returns the addresses of the DNS names that egress rules allow. */
   learnedAddresses(): z.infer<typeof learnedAddresses> {
     return this.#parse(this.#learned, learnedAddresses) ?? [];
@@ -317,7 +346,7 @@ export class NetworkStore {
     }
   }
 
-  #read<T>(kind: "network" | "sandbox", dir: string, schema: z.ZodType<T>): T[] {
+  #read<T>(kind: "network" | "sandbox" | "stack", dir: string, schema: z.ZodType<T>): T[] {
     return readdirSync(dir)
       .filter((file) => file.endsWith(".json"))
       .flatMap((file) => {

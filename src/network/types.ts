@@ -2,16 +2,18 @@
  * The public interface of the network module: networks, sandboxes (a container's network namespace) and endpoints.
  * Every call changes the desired state, reconciles the kernel, and resolves when the kernel matches.
  */
+
 import type { Emitter } from "../base/async.ts";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { PublishOptions } from "../base/net/publish-labels.ts";
+import type { StackChange, StackMember } from "../base/net/stack-names.ts";
 import type { FlowBatch, FlowSample } from "../base/policy/flows.ts";
 import type { Workload } from "../base/policy/identity.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
 import type { DriverName } from "./driver-names.ts";
-import type { ProberHost, TraceProber } from "./trace/protocol.ts";
 import type { DataPath, DataPathView, NetworkView } from "./inspect/types.ts";
+import type { ProberHost, TraceProber } from "./trace/protocol.ts";
 
 export { dropReasons } from "../gossip/types.ts";
 export { type DriverName, isDriver } from "./driver-names.ts";
@@ -68,18 +70,12 @@ export interface DnsConfig {
   readonly options: string[];
 }
 
-/** A service of a task's own stack, with its aliases on the networks that they share. */
-export interface StackMember {
-  readonly name: string;
-  readonly aliases: readonly string[];
-}
-
 /** A container's identity, and its rules for network policy and DNS. */
 export interface SandboxPolicy {
   readonly workload: Workload;
   /** The labels of its service that apply without restarting the task (`liveLabels`). */
   readonly labels: Readonly<Record<string, string>>;
-  /** Only its own stack answers for these names, even while a service is down. Docker's managers do not send them. */
+  /** The names of its stack, if a leader of 0.7 sent them with the task. See `NetworkController.updateStacks`. */
   readonly stackServices?: readonly StackMember[] | undefined;
 }
 
@@ -386,6 +382,11 @@ export interface NetworkController extends AsyncDisposable {
   setKeys(keys: { gossip: GossipKey[]; ipsec: GossipKey[] }): Promise<void>;
   /** Sets the swarm's WireGuard hosts; undefined if the managers do not distribute them. */
   setWireguardHosts(hosts: readonly WireguardHost[] | undefined): Promise<void>;
+  /**
+   * Changes the services of the tasks' stacks, or replaces them if `isComplete`. Only a task's own stack answers for their
+   * names, even while a service is down. Docker's managers do not send them.
+   */
+  updateStacks(changes: readonly StackChange[], isComplete: boolean): void;
   /** Sets the managers' addresses, through which this node joins gossip. The list may include this host. */
   setManagers(hosts: string[]): void;
   /** Whether gossip considers a host suspect or dead; undefined if it does not know the host. */

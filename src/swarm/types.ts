@@ -38,6 +38,7 @@ import type {
   PortConfig,
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
+import type { StackChange } from "../base/net/stack-names.ts";
 import type { InternalSecret } from "./store/internal-secrets.ts";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
 import type { DrainVolumes } from "./volumes/move-views.ts";
@@ -62,6 +63,8 @@ export interface Executor {
   setNetworkKeys(keys: EncryptionKey[]): Promise<void>;
   /** Receives the hosts' WireGuard keys whenever they change, or undefined if the managers send none. */
   setWireguardHosts?(hosts: WireguardHosts | undefined): Promise<void>;
+  /** Receives the services of the tasks' stacks, before those tasks. `isComplete` replaces all earlier ones. */
+  updateStacks?(changes: readonly StackChange[], isComplete: boolean): void;
   /** Why this host cannot use WireGuard, if it cannot. */
   wireguardObstacle?(): string | undefined;
   /** Runs this host's part of one round of a port probe. */

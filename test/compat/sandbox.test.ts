@@ -1,5 +1,6 @@
 /** The stored sandboxes of tasks. */
 import assert from "node:assert/strict";
+import { hash } from "node:crypto";
 import { copyFileSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -25,4 +26,23 @@ test("a stored sandbox keeps its task's generation and its loopback address", (t
   const sandbox = open(t, "sandbox-with-generation");
   assert.equal(sandbox?.keepsLoopback6, true);
   assert.equal(sandbox.endpoints[0]?.service?.generation?.isFinal, true);
+});
+
+test("the stored names of a stack open, and are written as they were read", (t) => {
+  const dir = mkdtempSync(join(tmpdir(), "sandbox-"));
+  t.after(() => rmSync(dir, { recursive: true }));
+  const store = new NetworkStore(dir, nullLogger);
+  const file = join(dir, "stacks", `${hash("sha256", "shop")}.json`);
+  copyFileSync(new URL("fixtures/stack-names.json", import.meta.url), file);
+  const services = store.stacks().get("shop");
+  assert.deepEqual(services?.[1], {
+    id: "d",
+    name: "shop_db",
+    networks: [{ id: "n", aliases: ["db"] }],
+    isRemoved: true,
+  });
+  store.saveStack("shop", undefined);
+  assert.equal(store.stacks().size, 0);
+  store.saveStack("shop", services);
+  assert.deepEqual(store.stacks().get("shop"), services);
 });

@@ -8,6 +8,7 @@ import { Mutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { PortProbeReply, PortProbeRequest } from "../../base/net/port-probe.ts";
+import type { StackChange } from "../../base/net/stack-names.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import type { GossipKey } from "../../gossip/types.ts";
 import type { ClusterNetworking } from "../../network/types.ts";
@@ -154,6 +155,10 @@ export class HostExecutor implements Executor {
   setWireguardHosts(update: WireguardHosts | undefined): Promise<void> {
     const hosts = update?.hosts.map(({ publicKey, port, address, seen }) => ({ publicKey, port, address, seen }));
     return this.#options.engine.network.setWireguardHosts(hosts);
+  }
+
+  updateStacks(changes: readonly StackChange[], isComplete: boolean): void {
+    this.#options.engine.network.updateStacks(changes, isComplete);
   }
 
   wireguardObstacle(): string | undefined {

@@ -1,12 +1,13 @@
 /** Decides which names and which participants belong to a task's own stack. Pure. */
-import { memoize } from "../../base/collections/memo.ts";
-import type { StackMember } from "../types.ts";
+import { memoizeLast } from "../../base/collections/memo.ts";
+import { type StackEntry, type StackMember, stackMembers } from "../../base/net/stack-names.ts";
 
 export interface OwnStack {
   readonly name: string;
   /** The full name of the task's own service. */
   readonly service: string;
-  /** The services on the task's networks, if the managers list them. */
+  readonly serviceId: string;
+  /** See `SandboxPolicy.stackServices`. */
   readonly services: readonly StackMember[];
 }
 
@@ -16,7 +17,16 @@ export interface StackScope extends Pick<OwnStack, "service"> {
   includes(participant: { readonly name: string; readonly service: StackMember | undefined }): boolean;
 }
 
-export const stackScope = memoize(({ name: stack, service: own, services }: OwnStack): StackScope => {
+/** `entries` are the services of the stack, and `networks` those on which the task resolves names. */
+export const stackScope = memoizeLast(scopeOf);
+
+function scopeOf(
+  { name: stack, service: own, serviceId, services: sent }: OwnStack,
+  entries: readonly StackEntry[] | undefined,
+  networks: readonly { readonly id: string }[],
+): StackScope {
+  const networkIds = networks.map(({ id }) => id);
+  const services = [...sent, ...stackMembers(entries ?? [], serviceId, networkIds)];
   const members = new Set(services.map(({ name }) => name));
   const names = new Set(
     services
@@ -33,4 +43,4 @@ export const stackScope = memoize(({ name: stack, service: own, services }: OwnS
       return members.has(service.name) || service.aliases.some((alias) => service.name === `${stack}_${alias}`);
     },
   };
-});
+}

@@ -5,7 +5,9 @@
  */
 import { resolve } from "node:path";
 import { isDeepStrictEqual } from "node:util";
+import { messageOf } from "../../base/errors.ts";
 import { contains, isLoopback, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
+import { type StackChange, type StackTable, withStackChanges } from "../../base/net/stack-names.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
 import { hasKernelFeature } from "../../kernel/feature.ts";
 import type { Core } from "../core.ts";
@@ -13,21 +15,21 @@ import type { GossipCluster } from "../discovery/cluster.ts";
 import { hasNames } from "../discovery/participants.ts";
 import { gatewayOf } from "../plan/inputs.ts";
 import { hasEgressRules, sandboxSubject } from "../policy/members.ts";
-import { DnsForwarder } from "./resolver/forwarder.ts";
-import { closeSockets, openSockets } from "./resolver/resolver.ts";
-import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
-import type { Forward, NameView, ResolverSockets, ResolverStats, Upstream } from "./resolver/types.ts";
-import { queryUpstream } from "./resolver/upstream.ts";
 import { type ResolverPorts, type SandboxState, sandboxKey } from "../state.ts";
 import { effectiveDns, hostsFile, requestedLoopback6, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
-import type { OwnStack } from "./own-stack.ts";
-import { inSearchOrder } from "./search-order.ts";
 import { InheritedRecords } from "./inherited-records.ts";
+import type { OwnStack } from "./own-stack.ts";
 import type { DesiredDns, ServedNetwork, ServedSandbox } from "./process/feed.ts";
 import { ResolverProcesses } from "./process/processes.ts";
 import type { LookupBatch, NameRules, SandboxConfig } from "./process/protocol.ts";
 import { DnsRecords, nameView, type SeenNetwork } from "./records.ts";
+import { DnsForwarder } from "./resolver/forwarder.ts";
+import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
+import { closeSockets, openSockets } from "./resolver/resolver.ts";
+import type { Forward, NameView, ResolverSockets, ResolverStats, Upstream } from "./resolver/types.ts";
+import { queryUpstream } from "./resolver/upstream.ts";
+import { inSearchOrder } from "./search-order.ts";
 
 /**
  * Returns the namespaces from which a `--dns` server is queried. A loopback address is tried in the container, then on
@@ -39,9 +41,15 @@ function placesOf(address: string): Upstream["from"][] {
   return isLoopback(address) ? ["sandbox", "host"] : ["sandbox"];
 }
 
-function stackOf({ policy }: SandboxState): OwnStack | undefined {
+function stackOf({ policy, endpoints }: SandboxState): OwnStack | undefined {
   if (policy?.workload.kind !== "service" || policy.workload.stack === "") return undefined;
-  return { name: policy.workload.stack, service: policy.workload.name, services: policy.stackServices ?? [] };
+  const serviceId = endpoints.find(({ service }) => service)?.service?.id ?? "";
+  return {
+    name: policy.workload.stack,
+    service: policy.workload.name,
+    serviceId,
+    services: policy.stackServices ?? [],
+  };
 }
 
 const noServicePorts: DesiredDns["servicePorts"] = [];
@@ -86,6 +94,7 @@ export class SandboxDns {
   readonly #offered = new Map<string, ResolverSockets[]>();
   /** The host's DNS servers at the last check. */
   #host: HostDns;
+  #stacks: StackTable;
 
   constructor(core: Core, cluster: GossipCluster, policy: DnsPolicy) {
     const { clock, log, options } = core;
@@ -93,6 +102,7 @@ export class SandboxDns {
     this.#cluster = cluster;
     this.#policy = policy;
     this.#host = this.#hostDns();
+    this.#stacks = core.store.stacks();
     this.#processes = new ResolverProcesses({
       dir: resolve(options.resolverDir),
       clock,
@@ -136,6 +146,23 @@ export class SandboxDns {
     return this.#processes.ready();
   }
 
+  /** See `NetworkController.updateStacks`. */
+  updateStacks(changes: readonly StackChange[], isComplete: boolean): void {
+    const before = this.#stacks;
+    this.#stacks = withStackChanges(isComplete ? new Map() : before, changes);
+    this.publish();
+    for (const name of new Set([...changes.map(({ stack }) => stack), ...(isComplete ? before.keys() : [])])) {
+      try {
+        this.#core.store.saveStack(name, this.#stacks.get(name));
+      } catch (error) {
+        this.#core.log.warn("failed to store the names of a stack; a restart will need a manager for them", {
+          stack: name,
+          error: messageOf(error),
+        });
+      }
+    }
+  }
+
   /** Sends the current state to the resolver process. Call after `DnsPolicy.confirmed` has changed. */
   publish(): void {
     this.#processes.publish();
@@ -152,7 +179,7 @@ export class SandboxDns {
     this.#networks = networks;
     if (networks.size > 0) this.#servicePorts ??= this.#listServicePorts();
     const servicePorts = this.#servicePorts ?? noServicePorts;
-    return { sandboxes: this.#served, networks, servicePorts, confirmed: this.#policy.confirmed };
+    return { sandboxes: this.#served, networks, stacks: this.#stacks, servicePorts, confirmed: this.#policy.confirmed };
   }
 
   #network(id: string): ServedNetwork | undefined {
@@ -253,6 +280,7 @@ export class SandboxDns {
     const view = nameView(
       () => config,
       (id) => records.get(id),
+      (stack) => this.#stacks.get(stack),
     );
     return { config, view, networks: [...records.values()] };
   }

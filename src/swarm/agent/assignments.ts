@@ -8,13 +8,15 @@ import {
   AssignmentsMessage_Type as Type,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Config, Secret, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { StackChange } from "../../base/net/stack-names.ts";
 
-/** A message split by kind. Secrets are applied first, then configs, then tasks. */
+/** A message split by kind. Secrets, configs and stacks are applied before tasks. */
 export interface Changes {
   /** If true, anything not listed is no longer assigned. */
   readonly complete: boolean;
   readonly secrets: { put: Secret[]; remove: string[] };
   readonly configs: { put: Config[]; remove: string[] };
+  readonly stacks: StackChange[];
   readonly tasks: { put: Task[]; remove: string[] };
   /** CSI volumes, which this agent cannot mount. */
   readonly volumes: string[];
@@ -25,6 +27,16 @@ export function assignmentChanges(message: AssignmentsMessage): Changes {
     complete: message.type === Type.COMPLETE,
     secrets: { put: [], remove: [] },
     configs: { put: [], remove: [] },
+    stacks: message.stackUpdates.map(({ stack, serviceId: id, entry }) => ({
+      stack,
+      id,
+      entry: entry && {
+        id,
+        name: entry.name,
+        networks: entry.networks.map((network) => ({ id: network.id, aliases: network.aliases })),
+        isRemoved: entry.isRemoved,
+      },
+    })),
     tasks: { put: [], remove: [] },
     volumes: [],
   };

@@ -7,21 +7,21 @@ import type { AssignmentsMessage } from "#proto/docker/swarmkit/dispatcher_pb.js
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
 import { Emitter, Mutex } from "../../base/async.ts";
-import { createYielder } from "../../base/yield.ts";
-import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { Backoff } from "../../base/time/backoff.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { retryOnError } from "../../base/time/repeat.ts";
-import { isStateful } from "../volumes/storage.ts";
+import { createYielder } from "../../base/yield.ts";
 import type { Executor, TaskController } from "../types.ts";
+import { isStateful } from "../volumes/storage.ts";
 import { assignmentChanges } from "./assignments.ts";
 import type { Attachments } from "./attachments.ts";
 import { DependencyStore } from "./dependencies.ts";
 import { conflictWith, sharesStorage } from "./exclusion.ts";
 import type { TaskDb } from "./task-db.ts";
 import { TaskRunner } from "./task-runner.ts";
-import { ended, isTransitional, isTerminal, rejected } from "./transitions.ts";
+import { ended, isTerminal, isTransitional, rejected } from "./transitions.ts";
 
 /** The backoff between attempts to remove a task's resources from this host. */
 const removeBackoff = { firstMs: 1_000, maxMs: 60_000 };
@@ -95,13 +95,14 @@ export class Worker {
     return this.#change(async () => {
       if (this.#closing.signal.aborted) return;
       this.#session = session;
-      const { complete, secrets, configs, tasks, volumes } = assignmentChanges(message);
+      const { complete, secrets, configs, stacks, tasks, volumes } = assignmentChanges(message);
       const dependencies = this.#dependencies;
       if (complete) dependencies.reset();
       for (const secret of secrets.put) dependencies.putSecret(secret);
       for (const id of secrets.remove) dependencies.removeSecret(id);
       for (const config of configs.put) dependencies.putConfig(config);
       for (const id of configs.remove) dependencies.removeConfig(id);
+      if (complete || stacks.length > 0) this.#options.executor.updateStacks?.(stacks, complete);
       if (complete) this.#synced.resolve();
       if (volumes.length > 0) this.#options.log.warn("cluster volumes are not supported", { volumes });
 

@@ -99,6 +99,9 @@ export const featureTable = {
   "port-probe": {
     help: "sends and receives the probes that find blocked ports",
   },
+  "stack-names": {
+    help: "takes the names of a stack once, and not with each task",
+  },
   "default-encryption": {
     help: "as a manager, gives new networks the swarm's default encryption, and has joining hosts probe it",
   },

@@ -2,6 +2,7 @@
 import { Emitter } from "../../../src/base/async.ts";
 import { notFound, SkeinError } from "../../../src/base/errors.ts";
 import { nullLogger } from "../../../src/base/log.ts";
+import { type StackChange, withStackChanges } from "../../../src/base/net/stack-names.ts";
 import { type Clock, sleep } from "../../../src/base/time/clock.ts";
 import type { Containers, Engine, EngineEvent, Images } from "../../../src/engine/types.ts";
 import { DeletionReports } from "../../../src/engine/volumes/deletion-reports.ts";
@@ -169,6 +170,9 @@ function networkOf(machine: SimMachine) {
     setManagers: nothing,
     setKeys: nothing,
     setWireguardHosts: nothing,
+    updateStacks(changes: readonly StackChange[], isComplete: boolean) {
+      machine.stacks = withStackChanges(isComplete ? new Map() : machine.stacks, changes);
+    },
     setLoadBalancers: nothing,
     acknowledged: async () => [],
     publishedPorts: () => [],

@@ -2,6 +2,7 @@
 import { Emitter } from "../../../src/base/async.ts";
 import { conflict, invalid, notFound } from "../../../src/base/errors.ts";
 import { hexId } from "../../../src/base/id.ts";
+import type { StackTable } from "../../../src/base/net/stack-names.ts";
 import type { Clock } from "../../../src/base/time/clock.ts";
 import type { ContainerCreate, ContainerStatus } from "../../../src/engine/types.ts";
 import type { TaskGeneration } from "../../../src/network/types.ts";
@@ -75,6 +76,8 @@ export const hasPlugin = (host: string): boolean => host !== "m2";
 export const EXTERNAL_VOLUME = "nas";
 
 export class SimMachine {
+  /** The names that its resolver reserves. */
+  stacks: StackTable = new Map();
   /** How long the engine takes to answer a search for volumes. */
   volumeSearchMs = 0;
   hasWireguard = false;

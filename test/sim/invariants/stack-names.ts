@@ -13,7 +13,11 @@ export const tasksStartWithTheNamesOfTheirStack: Invariant = (swarm, fail) =>
     const isNeighbour = (service: Service | undefined) =>
       service?.spec?.annotations?.labels[STACK_LABEL] === stack &&
       service.spec.task?.networks.some(({ target }) => networkIds.includes(target));
-    const known = container.request.task?.policy?.stackServices.map(({ name }) => name) ?? [];
+    const entries = swarm.cluster.hosts.find(({ name }) => name === container.host)?.machine.stacks.get(stack) ?? [];
+    const known = [
+      ...entries.filter(({ networks, isRemoved }) => !isRemoved && networks.some(({ id }) => networkIds.includes(id))),
+      ...(container.request.task?.policy?.stackServices ?? []),
+    ].map(({ name }) => name);
     for (const { id, spec } of swarm.view.all("service")) {
       const name = spec?.annotations?.name ?? "";
       // The node may not have heard of a change that is newer than the task.

@@ -254,6 +254,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     wireguard: () => undefined,
     wireguardObstacle: () => "this host's kernel has no WireGuard",
     probePorts: () => Promise.reject(new Error("not implemented")),
+    updateStacks: () => {},
     setWireguardHosts: async () => {},
     create: async (spec: NetworkSpec) => {
       networks.set(spec.id, spec);

@@ -1,5 +1,6 @@
 /** Computes the updates that bring one resolver process to the desired state. Pure; it compares by object identity. */
 import { changesBetween } from "../../../base/collections/list.ts";
+import type { StackTable } from "../../../base/net/stack-names.ts";
 import type { DnsParticipant } from "../records.ts";
 import type { ResolverSockets } from "../resolver/types.ts";
 import type { NetworkChange, ResolverUpdate, SandboxConfig } from "./protocol.ts";
@@ -18,6 +19,7 @@ export interface ServedNetwork {
 export interface DesiredDns {
   readonly sandboxes: ReadonlyMap<string, ServedSandbox>;
   readonly networks: ReadonlyMap<string, ServedNetwork>;
+  readonly stacks: StackTable;
   readonly servicePorts: NonNullable<ResolverUpdate["servicePorts"]>;
   readonly confirmed: readonly string[];
 }
@@ -46,6 +48,12 @@ function onlyDns(participant: DnsParticipant): DnsParticipant {
     ...(participant.starting && { starting: true }),
     service: service && { id: service.id, name: service.name, vip: service.vip, aliases: service.aliases },
   };
+}
+
+function changedStacks(before: StackTable | undefined, after: StackTable): NonNullable<ResolverUpdate["stacks"]> {
+  if (before === after) return [];
+  const names = [...new Set([...(before?.keys() ?? []), ...after.keys()])];
+  return names.filter((name) => before?.get(name) !== after.get(name)).map((name) => [name, after.get(name) ?? []]);
 }
 
 export class UpdateFeed {
@@ -87,7 +95,9 @@ export class UpdateFeed {
       removedNetworks: [...(sent?.networks.keys() ?? [])].filter((id) => !desired.networks.has(id)),
       closed: [...(sent?.sandboxes.keys() ?? [])].filter((id) => !desired.sandboxes.has(id)),
     };
+    const stacks = changedStacks(sent?.stacks, desired.stacks);
     const replaced = {
+      ...(stacks.length > 0 && { stacks }),
       ...(sent?.servicePorts !== desired.servicePorts && { servicePorts: desired.servicePorts }),
       ...(sent?.confirmed !== desired.confirmed && { confirmed: desired.confirmed }),
     };

@@ -7,6 +7,7 @@
  */
 import type { Socket } from "node:net";
 import type { Fields, Level } from "../../../base/log.ts";
+import type { StackEntry } from "../../../base/net/stack-names.ts";
 import type { PolicyVerdict } from "../../../base/policy/verdict.ts";
 import type { ResolverPorts } from "../../state.ts";
 import type { DnsParticipant, NameScope, ServicePort } from "../records.ts";
@@ -55,6 +56,8 @@ export interface ResolverUpdate {
   readonly opened: readonly SandboxConfig[];
   readonly changed: readonly SandboxConfig[];
   readonly closed: readonly string[];
+  /** The stacks that have changed. One without services is gone. */
+  readonly stacks?: readonly (readonly [name: string, readonly StackEntry[]])[];
   readonly servicePorts?: readonly (readonly [serviceId: string, readonly ServicePort[]])[];
   /** The `learnedKey` of every address that the firewall admits. */
   readonly confirmed?: readonly string[];

@@ -76,6 +76,7 @@ export class Servers {
       view: nameView(
         () => served.config,
         (id) => this.replica.recordsOf(id),
+        (stack) => this.replica.entriesOf(stack),
       ),
       upstreams: config.upstreams,
       intercept: (query, upstream) => {

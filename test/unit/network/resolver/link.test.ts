@@ -67,7 +67,8 @@ async function linked(t: TestContext, { isBusy = false, updateFormat = UPDATE_FO
     isDraining: false,
   });
   await link.greeting;
-  const publish = () => link.publish({ sandboxes: new Map(), networks: new Map(), servicePorts: [], confirmed: [] });
+  const publish = () =>
+    link.publish({ sandboxes: new Map(), networks: new Map(), stacks: new Map(), servicePorts: [], confirmed: [] });
   return { clock, link, lost, received, send, publish };
 }
 

@@ -29,7 +29,13 @@ const task = (n: number, owner = "other"): DnsParticipant => ({
   owner,
   local: owner === "",
 });
-const nothing: DesiredDns = { sandboxes: new Map(), networks: new Map(), servicePorts: [], confirmed: [] };
+const nothing: DesiredDns = {
+  sandboxes: new Map(),
+  networks: new Map(),
+  stacks: new Map(),
+  servicePorts: [],
+  confirmed: [],
+};
 
 test("after any sequence of updates the replica resolves what the daemon would", () => {
   const below = random(1);

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type DecodedPacket, decode, encode } from "dns-packet";
+import type { StackEntry } from "../../../../src/base/net/stack-names.ts";
 import { type DnsParticipant, DnsRecords, type NameScope, nameView } from "../../../../src/network/dns/records.ts";
 import { resolveQuery } from "../../../../src/network/dns/resolver/answer.ts";
 
@@ -22,12 +23,17 @@ function task(service: string, address: string, more: Partial<DnsParticipant> = 
   };
 }
 
-function resolver(scope: Omit<NameScope, "networks">, networks: Record<string, DnsParticipant[]>) {
+function resolver(
+  scope: Omit<NameScope, "networks">,
+  networks: Record<string, DnsParticipant[]>,
+  entries: StackEntry[] = [],
+) {
   const ports = () => [{ name: "", protocol: "tcp", targetPort: 80, publishedPort: 8080 }] as const;
   const full = { ...scope, networks: Object.keys(networks).map((id) => ({ id })) };
   const view = nameView(
     () => full,
     (name) => new DnsRecords({ name, ingress: false }, ports).follow(networks[name] ?? []),
+    () => entries,
   );
   return (name: string, type: "A" | "AAAA" | "PTR" | "SRV" | "SOA" = "A") => {
     const result = resolveQuery(encode({ type: "query", questions: [{ type, name }] }), view);
@@ -43,6 +49,7 @@ function resolver(scope: Omit<NameScope, "networks">, networks: Record<string, D
 const shop = {
   name: "shop",
   service: "shop_web",
+  serviceId: "web",
   services: [{ name: "shop_api", aliases: ["api", "API.example.com"] }],
 };
 const others = [task("blog_api", "10.0.1.31"), task("blog_cache", "10.0.1.41"), task("shop_staging_api", "10.0.1.51")];
@@ -61,6 +68,21 @@ test("only the own stack answers for its names, also if the managers do not list
     assert.equal(later("api"), "10.0.2.2", "the other stack's network is searched first");
   }
   assert.equal(resolver({}, { proxy: others })("api"), "10.0.1.3 10.0.1.5", "a client outside stacks");
+});
+
+test("the node's table reserves the names on the task's networks, and removed ones only for a removed service", () => {
+  const entry = (key: string, network: string, isRemoved = false) => ({
+    id: key,
+    name: `shop_${key}`,
+    networks: [{ id: network, aliases: [key] }],
+    isRemoved,
+  });
+  const answer = (...entries: StackEntry[]) =>
+    resolver({ stack: { ...shop, services: [] } }, { proxy: others }, entries)("cache");
+  assert.equal(answer(entry("web", "proxy"), entry("cache", "proxy")), "NXDOMAIN");
+  assert.equal(answer(entry("web", "proxy"), entry("cache", "backend")), "10.0.1.4");
+  assert.equal(answer(entry("web", "proxy"), entry("cache", "proxy", true)), "10.0.1.4");
+  assert.equal(answer(entry("web", "proxy", true), entry("cache", "proxy", true)), "NXDOMAIN");
 });
 
 test("the name of an own service that is down resolves to nothing, and is not forwarded", () => {

@@ -12,21 +12,25 @@ import {
   type AssignmentsMessage,
   AssignmentsMessage_Type,
   AssignmentsMessageSchema,
+  StackUpdateSchema,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import {
   ConfigSchema,
   SecretSchema,
-  type StackService,
+  StackServiceSchema,
   type Task,
   TaskSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import type { StackChange } from "../../../../base/net/stack-names.ts";
 import { policyRevision } from "../../../policy/specs.ts";
+import { hasFeature } from "../../../specs/features.ts";
+import { visibleObject } from "../../../store/internal-secrets.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { versionOf } from "../../../store/objects.ts";
-import { stateOf, isOver, dependenciesOf, isSkeinNode } from "../../common/tasks.ts";
-import { visibleObject } from "../../../store/internal-secrets.ts";
+import { dependenciesOf, isOver, isSkeinNode, stateOf } from "../../common/tasks.ts";
 import type { PortWait } from "./port-waits.ts";
+import { SentStacks, type ServiceOfStack } from "./sent-stacks.ts";
 
 const { UPDATE, REMOVE } = AssignmentChange_AssignmentAction;
 
@@ -49,13 +53,11 @@ type Dependency = "secret" | "config";
 export class AssignmentSet {
   readonly #nodeId: string;
   readonly #mayBegin: (task: Task) => boolean;
-  readonly #stackServicesOf: (task: Task) => StackService[];
   readonly #portWaitOf: (task: Task) => PortWait | undefined;
   /** By task: its wait for ports as it was last sent, if it has one. */
   readonly #portWaits = new Map<string, PortWait>();
   #tasks = new Map<string, Task>();
-  /** By task: the services of its stack as they were last sent, and all that were ever sent. */
-  readonly #stackServices = new Map<string, Record<"sent" | "ever", StackService[]>>();
+  readonly #stacks = new SentStacks();
   /** Version of each secret and config the node has. */
   #sent = { secret: new Map<string, bigint>(), config: new Map<string, bigint>() };
   /** Tasks that use a secret or config. */
@@ -69,11 +71,9 @@ export class AssignmentSet {
   constructor(
     nodeId: string,
     mayBegin: (task: Task) => boolean = () => true,
-    stackServicesOf: (task: Task) => StackService[] = () => [],
     portWaitOf: (task: Task) => PortWait | undefined = () => undefined,
   ) {
     this.#portWaitOf = portWaitOf;
-    this.#stackServicesOf = stackServicesOf;
     this.#nodeId = nodeId;
     this.#mayBegin = mayBegin;
   }
@@ -84,16 +84,26 @@ export class AssignmentSet {
       store,
       store.tasksOfNode(this.#nodeId).map(({ id }) => id),
     );
-    return this.#message(AssignmentsMessage_Type.COMPLETE, changes);
+    return this.#message(AssignmentsMessage_Type.COMPLETE, changes, this.#stackChanges(store));
   }
 
   /** The next incremental message for these possibly changed objects. Undefined if nothing relevant changed. */
-  next(store: Reader, taskIds: Iterable<string>, dependencyIds: Iterable<[Dependency, string]>) {
-    const changes = this.#changes(store, taskIds);
+  next(
+    store: Reader,
+    taskIds: Iterable<string>,
+    dependencyIds: Iterable<[Dependency, string]>,
+    services: readonly ServiceOfStack[] = [],
+  ) {
+    for (const service of services) this.#stacks.follow(store, service);
+    const stacks = this.#namesGoTo(store) === "task" ? [...new Set(services.map(([stack]) => stack))] : [];
+    const renamed = new Set(stacks.flatMap((stack) => [...this.#stacks.tasksOf(stack)]));
+    const changes = this.#changes(store, renamed.size > 0 ? new Set([...taskIds, ...renamed]) : taskIds, renamed);
     for (const [kind, id] of dependencyIds) {
       if (this.#users[kind].has(id)) changes.push(...this.#sendDependency(store, kind, id));
     }
-    return changes.length === 0 ? undefined : this.#message(AssignmentsMessage_Type.INCREMENTAL, changes);
+    const stackChanges = this.#stackChanges(store);
+    if (changes.length + stackChanges.length === 0) return undefined;
+    return this.#message(AssignmentsMessage_Type.INCREMENTAL, changes, stackChanges);
   }
 
   /** The final message for a node that was removed while connected. It removes all assignments. */
@@ -108,26 +118,45 @@ export class AssignmentSet {
     ]);
   }
 
-  #message(type: AssignmentsMessage_Type, changes: AssignmentChange[]): AssignmentsMessage {
+  #message(type: AssignmentsMessage_Type, changes: AssignmentChange[], stacks: StackChange[] = []): AssignmentsMessage {
     const appliesTo = this.#results === 0 ? "" : String(this.#results);
-    return create(AssignmentsMessageSchema, { type, changes, appliesTo, resultsIn: String(++this.#results) });
+    const resultsIn = String(++this.#results);
+    return create(AssignmentsMessageSchema, {
+      type,
+      changes,
+      stackUpdates: stacks.map(stackUpdate),
+      appliesTo,
+      resultsIn,
+    });
+  }
+
+  /** A node of 0.7 needs the names of a stack in each of its tasks, and Docker's cannot use them. */
+  #namesGoTo(store: Reader): "node" | "task" | undefined {
+    const node = store.get("node", this.#nodeId);
+    if (node && hasFeature(node, "stack-names")) return "node";
+    return isSkeinNode(node) ? "task" : undefined;
+  }
+
+  #stackChanges(store: Reader): StackChange[] {
+    const changes = this.#stacks.take();
+    return this.#namesGoTo(store) === "node" ? changes : [];
   }
 
   /** Dependencies are released last, because another task in the same message may need them. */
-  #changes(store: Reader, taskIds: Iterable<string>): AssignmentChange[] {
+  #changes(store: Reader, taskIds: Iterable<string>, renamed?: ReadonlySet<string>): AssignmentChange[] {
     const left: Task[] = [];
-    const changes = [...taskIds].flatMap((id) => this.#task(store, id, left));
+    const changes = [...taskIds].flatMap((id) => this.#task(store, id, left, renamed?.has(id)));
     return [...changes, ...left.flatMap((task) => this.#release(task))];
   }
 
   /** Appends to `left` the last sent version of a task that no longer needs its dependencies. */
-  #task(store: Reader, id: string, left: Task[]): AssignmentChange[] {
+  #task(store: Reader, id: string, left: Task[], hasNewNames = false): AssignmentChange[] {
     const sent = this.#tasks.get(id);
     const task = store.get("task", id);
     if (!task || task.nodeId !== this.#nodeId) {
       if (!sent) return [];
       this.#tasks.delete(id);
-      this.#stackServices.delete(id);
+      this.#stacks.release(id);
       this.#portWaits.delete(id);
       left.push(sent);
       return [change(REMOVE, { case: "task", value: create(TaskSchema, { id }) })];
@@ -143,34 +172,21 @@ export class AssignmentSet {
     } else if (sent && !isOver(sent)) {
       left.push(sent);
     }
-    const hasNewNames = this.#followStack(store, task);
+    if (isOver(task)) this.#stacks.release(id);
+    else this.#stacks.use(store, task);
     const portWait = this.#portWaitOf(task);
     const hasNewWait = !isDeepStrictEqual(portWait, this.#portWaits.get(id));
     if (portWait) this.#portWaits.set(id, portWait);
     else this.#portWaits.delete(id);
     if (!sent || hasNewNames || hasNewWait || !sameForAgent(sent, task)) {
       const value = withKeptHostname(supportsIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task));
-      const stackServices = this.#stackServices.get(id)?.sent;
-      changes.push(
-        change(UPDATE, { case: "task", value: { ...value, ...portWait, ...(stackServices && { stackServices }) } }),
+      const members = this.#namesGoTo(store) === "task" ? this.#stacks.membersFor(task) : [];
+      const stackServices = members.map(({ name, aliases }) =>
+        create(StackServiceSchema, { name, aliases: [...aliases] }),
       );
+      changes.push(change(UPDATE, { case: "task", value: { ...value, ...portWait, stackServices } }));
     }
     return changes;
-  }
-
-  /**
-   * Updates the services of a task's stack, and returns whether they changed. `docker stack rm` removes them one by one.
-   * The task of a removed service gets them all back, or it would use another stack's database while it stops.
-   */
-  #followStack(store: Reader, task: Task): boolean {
-    if (isOver(task) || !isSkeinNode(store.get("node", this.#nodeId))) return false;
-    const { sent = [], ever = [] } = this.#stackServices.get(task.id) ?? {};
-    const current = this.#stackServicesOf(task);
-    const all = [...new Map([...ever, ...current].map((service) => [service.name, service])).values()];
-    const now = store.get("service", task.serviceId) ? current : all;
-    if (isDeepStrictEqual(now, sent)) return false;
-    this.#stackServices.set(task.id, { sent: now, ever: all });
-    return true;
   }
 
   #use(store: Reader, kind: Dependency, id: string, taskId: string): AssignmentChange[] {
@@ -233,6 +249,19 @@ function withKeptHostname(task: Task): Task {
   if (hostname === "" || spec?.runtime.case !== "container") return task;
   return { ...task, spec: { ...spec, runtime: { case: "container", value: { ...spec.runtime.value, hostname } } } };
 }
+
+const stackUpdate = ({ stack, id, entry }: StackChange) =>
+  create(StackUpdateSchema, {
+    stack,
+    serviceId: id,
+    ...(entry && {
+      entry: {
+        name: entry.name,
+        networks: entry.networks.map((network) => ({ id: network.id, aliases: [...network.aliases] })),
+        isRemoved: entry.isRemoved,
+      },
+    }),
+  });
 
 type Item = NonNullable<AssignmentChange["assignment"]>["item"];
 

@@ -22,26 +22,26 @@ import { hostOfAddress } from "../../../../base/net/host-port.ts";
 import type { TcpProbeResult } from "../../../../base/net/tcp-probe.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
 import { sleep } from "../../../../base/time/clock.ts";
+import { outdatedNodeRefusal } from "../../../specs/oldest-version.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
-import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../../deciding/data/index.ts";
+import { type Authorizer, anyNode } from "../../common/auth.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../../common/defaults.ts";
+import { ReportTimes } from "../../common/report-times.ts";
+import { isOnNode, isSkeinNode } from "../../common/tasks.ts";
+import { nodeWriteBytes, taskWriteBytes, WriteBudget } from "../../common/write-budget.ts";
+import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../../deciding/data/index.ts";
 import { endTask } from "../../deciding/orchestrator/slots/stops.ts";
 import { concernsWireguard, wireguardHosts } from "../../deciding/overlay/wireguard.ts";
-import { type Authorizer, anyNode } from "../../common/auth.ts";
-import { isOnNode, isSkeinNode } from "../../common/tasks.ts";
+import { validDescription, validTaskStatus } from "../../deciding/validation/reports.ts";
+import { awaitingSession } from "../../membership/leadership/awaited-sessions.ts";
 import { AssignmentSet } from "./assignments.ts";
 import { claimantOf, SessionClaims } from "./claims.ts";
 import { Feeds } from "./feeds.ts";
 import { type AgentSession, Heartbeats, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
 import { PortWaits } from "./port-waits.ts";
-import { ReportTimes } from "../../common/report-times.ts";
-import { StackServices } from "./stack-services.ts";
+import { changedStackEntries } from "./sent-stacks.ts";
 import { isKnown, StatusWriter } from "./status.ts";
-import { awaitingSession } from "../../membership/leadership/awaited-sessions.ts";
-import { outdatedNodeRefusal } from "../../../specs/oldest-version.ts";
-import { validDescription, validTaskStatus } from "../../deciding/validation/reports.ts";
-import { nodeWriteBytes, taskWriteBytes, WriteBudget } from "../../common/write-budget.ts";
 
 const MANAGER_WEIGHT = 10n;
 /** The minimum interval between assignment messages to a node. Changes in between are batched. */
@@ -85,7 +85,6 @@ export class Dispatcher {
   readonly #stopWatching: () => void;
   readonly #sessionFeeds = new Feeds();
   readonly #assignmentFeeds = new Feeds();
-  readonly #stackServices = new StackServices(() => this.#store.view);
   readonly #portWaits: PortWaits;
   readonly #orphans = new Map<string, () => void>();
   readonly #closing = new AbortController();
@@ -375,12 +374,7 @@ export class Dispatcher {
       );
       return false;
     };
-    const set = new AssignmentSet(
-      nodeId,
-      mayBegin,
-      (task) => this.#stackServices.of(task),
-      (task) => this.#portWaits.of(task),
-    );
+    const set = new AssignmentSet(nodeId, mayBegin, (task) => this.#portWaits.of(task));
     try {
       // The first message must be complete: a node stops every task that it does not list.
       while (!this.#store.view.tasksOfNode(nodeId).every(mayBegin)) if (!(await feed.next(signal))) break;
@@ -393,10 +387,12 @@ export class Dispatcher {
         sentAt = this.#clock.steady();
         const tasks = [...feed.tasks];
         const dependencies = [...feed.dependencies.values()];
+        const services = [...feed.services.values()];
+        feed.services.clear();
         feed.tasks.clear();
         feed.dependencies.clear();
         const removed = !this.#store.view.get("node", nodeId);
-        const message = removed ? set.removeAll() : set.next(this.#store.view, tasks, dependencies);
+        const message = removed ? set.removeAll() : set.next(this.#store.view, tasks, dependencies, services);
         if (message) yield message;
       }
       if (!context.signal.aborted) throw signal.reason;
@@ -430,10 +426,12 @@ export class Dispatcher {
           break;
         }
         case "service":
-          for (const task of change.action === "remove"
-            ? this.#stackServices.changed(change.object, undefined)
-            : this.#stackServices.changed(change.old, change.object))
-            this.#markTask(task.nodeId, task.id);
+          for (const entry of changedStackEntries(change.old, change.action === "remove" ? undefined : change.object)) {
+            for (const feed of this.#assignmentFeeds.all()) {
+              feed.services.set(entry.join(" "), entry);
+              feed.mark();
+            }
+          }
           for (const nodeId of nodesWithPinsOf(change.object, this.#store.view))
             for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
           break;

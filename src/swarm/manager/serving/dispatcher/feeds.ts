@@ -1,11 +1,13 @@
 /**
  * Change notification for the streams to nodes: each stream waits on a feed that accumulates the changes for its node.
  */
+import type { ServiceOfStack } from "./sent-stacks.ts";
 
 /** The pending changes of one stream. */
 export class Feed implements Disposable {
   readonly tasks = new Set<string>();
   readonly dependencies = new Map<string, ["secret" | "config", string]>();
+  readonly services = new Map<string, ServiceOfStack>();
   readonly #close: () => void;
   #wake: (() => void) | undefined;
   #marked = false;
