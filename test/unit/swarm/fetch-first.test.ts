@@ -204,6 +204,7 @@ test("services that are released together spread out, and each keeps the node th
   for (const name of "abcdef") services.push(await world.deploy(name, 1));
   for (const id of ["n2", "n3"]) await world.join(id);
   for (const one of services) await world.release(one, V2, 10);
+  await world.run(100);
   await world.join("n4");
   await world.run(DOWNLOAD_MS + 1_000);
   assert.deepEqual(services.flatMap(world.images), Array(6).fill(V2));
@@ -343,6 +344,7 @@ test("a large deploy leaves a node tunnels for other requests", async (t) => {
   const services: Service[] = [];
   for (let number = 0; number < 40; number++) services.push(await world.deploy(`s${number}`, 1));
   for (const one of services) await world.release(one, V2, 10);
+  await world.run(100);
   assert.equal(world.registry.requests.length, 32);
   await world.run(DOWNLOAD_MS + 2_000);
   assert.deepEqual(services.flatMap(world.images), Array(40).fill(V2));

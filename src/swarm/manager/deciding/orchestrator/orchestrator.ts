@@ -12,24 +12,25 @@ import type { Logger } from "../../../../base/log.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { isAccessTask } from "../../../volumes/access.ts";
-import { rollbackRefusal } from "../validation/rollback-refusal.ts";
-import { allPins, pinsChangedBy, stays } from "../data/planning.ts";
-import type { HasReported } from "../../common/report-times.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
-import type { Forecaster } from "../scheduler/forecast.ts";
+import type { HasReported } from "../../common/report-times.ts";
 import { isGlobal, isInvalid, isLost, isOver, isRefused, stateOf } from "../../common/tasks.ts";
+import { allPins, pinsChangedBy, stays } from "../data/planning.ts";
+import type { Forecaster } from "../scheduler/forecast.ts";
+import { rollbackRefusal } from "../validation/rollback-refusal.ts";
 import { Actions } from "./actions.ts";
+import { Burst } from "./burst.ts";
 import type { FetchInputs, FetchState } from "./fetching/fetch-first.ts";
 import { type CheckStart, type FetchImage, ImageFetches } from "./fetching/image-fetches.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
-import { isPrerequisite, Prerequisites } from "./updates/prerequisites.ts";
+import { rolloutOf } from "./rollouts/record.ts";
 import { planService } from "./service.ts";
 import { stop } from "./slots/steps.ts";
 import { removalStops } from "./slots/stops.ts";
 import { hasOutdatedPolicy } from "./tasks/task.ts";
+import { isPrerequisite, Prerequisites } from "./updates/prerequisites.ts";
 import type { UpdateRun } from "./updates/update-run.ts";
 import { isUpdatePaused, isUpdateUnderWay } from "./updates/update-status.ts";
-import { rolloutOf } from "./rollouts/record.ts";
 
 const DEBOUNCE_MS = 1;
 
@@ -51,6 +52,7 @@ export class Orchestrator {
   readonly #fetching = new Map<string, FetchState & { readonly version: bigint | undefined }>();
   readonly #prerequisites: Prerequisites;
   readonly #dirty = new Set<string>();
+  readonly #burst = new Burst();
   /** When each service must be planned again. */
   readonly #wakeAt = new Map<string, number>();
   /** The values that `OrchestratorInputs.since` returned in each service's last plan. */
@@ -108,8 +110,12 @@ export class Orchestrator {
     let affectsPins = false;
     for (const change of changes) {
       for (const id of this.#prerequisites.onChange(change, this.#clock.steady())) this.#dirty.add(id);
-      if (change.kind === "service") this.#dirty.add(change.object.id);
-      else if (pinsChangedBy(change)) affectsPins = true;
+      if (change.kind === "service") {
+        const { action, object, old } = change;
+        this.#dirty.add(object.id);
+        if (action !== "update" || old?.specVersion?.index !== object.specVersion?.index)
+          this.#burst.record(object.id, this.#clock.steady());
+      } else if (pinsChangedBy(change)) affectsPins = true;
       else if (change.kind === "task") {
         if (change.object.serviceId && this.#taskMatters(change)) this.#dirty.add(change.object.serviceId);
       } else if (
@@ -168,8 +174,9 @@ export class Orchestrator {
       this.#wakeAt.delete(id);
       this.#dirty.add(id);
     }
+    for (const id of this.#burst.release(now)) this.#dirty.add(id);
     for (const id of this.#dirty) this.#remainders.delete(id);
-    const ids = [...new Set([...this.#dirty, ...this.#remainders.keys()])];
+    const ids = [...new Set([...this.#dirty, ...this.#remainders.keys()])].filter((id) => !this.#burst.holds(id));
     this.#dirty.clear();
     const results = await Promise.allSettled(ids.map((id) => this.#service(id, now)));
     for (const [at, result] of results.entries()) {
@@ -184,7 +191,7 @@ export class Orchestrator {
       this.#wakeAt.set(id, now + 500);
     }
     if (this.#remainders.size > 0) this.#loop.mark();
-    const next = minOf(this.#wakeAt.values());
+    const next = Math.min(minOf(this.#wakeAt.values()), this.#burst.endsAt);
     if (next !== Number.POSITIVE_INFINITY) this.#loop.markIn(next - this.#clock.steady());
   }
 
