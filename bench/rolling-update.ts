@@ -1,13 +1,13 @@
 /**
  * How the cost of a rolling update grows with the number of tasks on the network: the CPU time of three Skein daemons per
- * replaced task, for a service of 30 replicas and one of 300. Needs root.
+ * replaced task, ten at a time, for a service of 30 replicas and one of 300. Needs root.
  */
 import { setTimeout as delay } from "node:timers/promises";
 import { hostOf } from "../src/lab/lab.ts";
 import { TestLab } from "../test/support/lab.ts";
+import { eventually } from "../test/support/wait.ts";
 import { ask } from "./support/api.ts";
 import { usageOf } from "./support/process.ts";
-import { eventually } from "../test/support/wait.ts";
 
 const SIZES = [30, 300] as const;
 const TIMEOUT_MS = 30 * 60_000;
@@ -42,11 +42,11 @@ for (const size of SIZES) {
   await docker("service", "scale", "--detach", `web=${size}`);
   await until(`${size} tasks run`, ({ ServiceStatus }) => ServiceStatus.RunningTasks === size);
   const [before, began] = [daemonsMs(), performance.now()];
-  await docker("service", "update", "--detach", "--force", "--update-monitor", "100ms", "web");
+  await docker("service", "update", "--detach", "--force", "--update-parallelism=10", "--update-monitor=100ms", "web");
   await until("the update is complete", ({ UpdateStatus }) => UpdateStatus?.State === "completed");
   perTask.push((daemonsMs() - before) / size);
   const seconds = (performance.now() - began) / 1000;
   console.log(`${size} tasks: ${perTask.at(-1)?.toFixed(0)} ms of CPU time per task, ${seconds.toFixed(0)} s in all`);
 }
 const [few = 0, many = 0] = perTask;
-console.log(`ratio: ${(many / few).toFixed(2)}; the goal is ≤ 1.5`);
+console.log(`ratio: ${(many / few).toFixed(2)}; the goal is ≤ 1.2`);

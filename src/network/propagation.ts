@@ -2,9 +2,10 @@
  * Applies changes of a network's DNS records, backends or peers to everything on this host that depends on them, and
  * notifies waiting callers. Changes that arrive while an earlier one is being applied are coalesced.
  */
-import { sleep } from "../base/time/clock.ts";
-import { messageOf } from "../base/errors.ts";
+
 import { changesBetween } from "../base/collections/list.ts";
+import { messageOf } from "../base/errors.ts";
+import { sleep } from "../base/time/clock.ts";
 import type { Core } from "./core.ts";
 import type { Datapath } from "./datapath/datapath.ts";
 import type { NetworkEncryption } from "./datapath/encryption.ts";
@@ -13,9 +14,10 @@ import type { GossipCluster } from "./discovery/cluster.ts";
 import type { Participant } from "./discovery/records.ts";
 import type { Changed } from "./discovery/tables.ts";
 import type { SandboxDns } from "./dns/sandbox-dns.ts";
-import type { Neighbours } from "./sandboxes/neighbours.ts";
-import { overlayKey, type NamespaceKey } from "./state.ts";
 import type { PathMtu } from "./maintenance/path-mtu.ts";
+import { attachedTo } from "./plan/inputs.ts";
+import type { Neighbours } from "./sandboxes/neighbours.ts";
+import { type NamespaceKey, overlayKey } from "./state.ts";
 
 export interface PropagationParts {
   readonly core: Core;
@@ -30,11 +32,18 @@ export interface PropagationParts {
 }
 
 /**
- * With hundreds of containers an update is slow, and during task churn the next one is already waiting. An update that
- * took longer than `from` is followed by a pause of the same length, up to `most`. Changes during the pause are
- * coalesced.
+ * An update changes the tables of every local container on the network, and during task churn the next one is already
+ * waiting. So it is followed by a pause, in which changes are coalesced: the more containers, the more changes share an
+ * update. After a slow one, as on a network with thousands of tasks, the pause is at least as long.
  */
-const cooldownMs = { from: 10, most: 200 };
+const cooldownMs = { slow: 10, perContainer: 5, most: 500 };
+const FEW_CONTAINERS = 20;
+
+const cooldownAfter = (tookMs: number, containers: number): number =>
+  Math.min(
+    Math.max(tookMs > cooldownMs.slow ? tookMs : 0, (containers - FEW_CONTAINERS) * cooldownMs.perContainer),
+    cooldownMs.most,
+  );
 
 export class Propagation {
   readonly #parts: PropagationParts;
@@ -119,7 +128,7 @@ export class Propagation {
       await core.settle(datapath.tunnelsChanged() || encryption.changed() ? [...keys, "host"] : keys);
       neighbours.follow(networkId);
     }
-    if (!changed.has("endpoints")) return;
+    if (!changed.has("endpoints")) return this.#coolDown(networkId, 0);
     await datapath.prepare(network);
     for (let wait = datapath.gone.blockingFlush(networkId); wait; wait = datapath.gone.blockingFlush(networkId))
       await wait;
@@ -136,13 +145,20 @@ export class Propagation {
     }
     // The network was removed in the meantime.
     if (!core.networks.has(networkId)) return;
-    if (took > cooldownMs.from) this.#cooldownUntil.set(networkId, began + took + Math.min(took, cooldownMs.most));
+    this.#coolDown(networkId, took);
     const early = network.spec.ingress && datapath.flushEarlyUdpFlows();
     this.#noteShown(networkId, participants);
     applied(networkId);
     // Local networks use no VIPs, and the kernel itself closes the connections of a process that exits.
     if (network.spec.driver === "overlay") datapath.gone.follow(networkId);
     await early;
+  }
+
+  #coolDown(networkId: string, tookMs: number): void {
+    const { core } = this.#parts;
+    if (!core.networks.has(networkId)) return;
+    const pauseMs = cooldownAfter(tookMs, attachedTo(core.world, networkId).length);
+    this.#cooldownUntil.set(networkId, core.clock.steady() + pauseMs);
   }
 
   #noteShown(networkId: string, participants: readonly Participant[]): void {

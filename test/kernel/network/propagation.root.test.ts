@@ -25,9 +25,10 @@ const task = (address: string): Participant => ({
   service: { id: "web", name: "web", vip: "10.0.0.2", aliases: [], ingressPorts: [] },
 });
 
-function host(driver: "overlay" | "bridge") {
+function host(driver: "overlay" | "bridge", containers = 1) {
   const box = sandbox("box", [endpoint({ networkId: "n1" })]);
-  const here = world([network({ id: "n1", name: "net", driver })], [box]);
+  const others = Array.from({ length: containers - 1 }, (_, n) => sandbox(`c${n}`, [endpoint({ networkId: "n1" })]));
+  const here = world([network({ id: "n1", name: "net", driver })], [box, ...others]);
   const state = { participants: [] as Participant[], loaded: "", settled: 0, swept: 0, fails: false, takes: 0 };
   const load = () => {
     state.loaded = datapath
@@ -112,10 +113,25 @@ test("a slow update is followed by an equal pause, and changes during it are coa
   assert.equal(await after(1), 3);
   assert.match(state.loaded, /10\.0\.0\.8/);
   void become(task("10.0.0.9"));
-  assert.equal(await after(200), 4, "never for long");
+  assert.equal(await after(500), 4, "never for long");
   void become(task("10.0.0.10"));
   propagation.close();
   assert.equal(await after(0), 5, "nor when the daemon ends");
+});
+
+test("with ten times the containers, a stream of changes loads at most twice as many tables", async () => {
+  const tablesLoaded = async (containers: number) => {
+    const { clock, state, become } = host("overlay", containers);
+    for (let n = 0; n < 100; n++) {
+      void become(task(`10.0.0.${100 + n}`));
+      await new Promise(setImmediate);
+      clock.advance(50);
+      await new Promise(setImmediate);
+    }
+    return state.settled * containers;
+  };
+  assert.equal(await tablesLoaded(10), 1_000);
+  assert.ok((await tablesLoaded(100)) <= 2_000);
 });
 
 test("on a local network no tables or connections are checked", async () => {

@@ -2,9 +2,10 @@
  * The reconcile loop used throughout the manager. Events only mark the loop; a debounced tick does the work, and ticks
  * never overlap. A failed tick is logged and retried with exponential backoff.
  */
-import type { Clock } from "../../../base/time/clock.ts";
+
 import type { Logger } from "../../../base/log.ts";
 import { backoffDelay } from "../../../base/time/backoff.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 
 interface LoopOptions {
   readonly name: string;
@@ -17,6 +18,12 @@ interface LoopOptions {
 
 const retryBackoff = { firstMs: 100, maxMs: 5_000 };
 const MAX_COOLDOWN_MS = 500;
+/**
+ * A tick that computes for longer than `FREE_MS` lengthens its cooldown by this multiple of the excess. The plan of a
+ * service reads all its slots, so a large one then covers several reports at a time.
+ */
+const COMPUTING_FACTOR = 8;
+const FREE_MS = 10;
 
 export class ReconcileLoop {
   readonly #options: LoopOptions;
@@ -34,7 +41,7 @@ export class ReconcileLoop {
   }
 
   /**
-   * Schedules a tick after the debounce. A slow tick is followed by an equally long cooldown, so that other work can
+   * Schedules a tick after the debounce. A slow tick is followed by a cooldown that is at least as long, so that other work can
    * run.
    */
   mark(): void {
@@ -69,8 +76,11 @@ export class ReconcileLoop {
     }
     this.#busy = true;
     const started = this.#options.clock.steady();
+    let computedMs = 0;
     try {
-      await this.#options.work();
+      const work = this.#options.work();
+      computedMs = this.#options.clock.steady() - started;
+      await work;
       this.#failures = 0;
     } catch (error) {
       if (!this.#closed) {
@@ -80,7 +90,8 @@ export class ReconcileLoop {
     } finally {
       this.#busy = false;
       const now = this.#options.clock.steady();
-      this.#cooldownUntil = now + Math.min(now - started, MAX_COOLDOWN_MS);
+      this.#cooldownUntil =
+        now + Math.min(now - started + COMPUTING_FACTOR * Math.max(0, computedMs - FREE_MS), MAX_COOLDOWN_MS);
     }
     if (this.#again) {
       this.#again = false;
