@@ -40,18 +40,18 @@ import { AFTER_LABEL, cycleThrough } from "../../../specs/start-order.ts";
 import { checkTemplates } from "../../../specs/templates.ts";
 import { visibleObject } from "../../../store/internal-secrets.ts";
 import type { Reader } from "../../../store/memory.ts";
+import { durationMs, PREDEFINED_LABEL } from "../../common/defaults.ts";
+import { rpcError } from "../../common/errors.ts";
 import { driverName, isAllocated, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
 import { isIngressPort } from "../allocator/plan.ts";
 import type { AllocatorState } from "../allocator/state.ts";
 import { accessProblem } from "../data/index.ts";
-import { durationMs, PREDEFINED_LABEL } from "../../common/defaults.ts";
 import { scheduleProblem } from "../jobs/check.ts";
 import { hasNoReplicas, keepsRun, specsInUse } from "../jobs/record.ts";
-import { limitProblem } from "./limits.ts";
 import { encryptionNames, noCapableNode, requiredEncryptionOf } from "../overlay/encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
-import { rpcError } from "../../common/errors.ts";
+import { limitProblem } from "./limits.ts";
 
 const dnsName = /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/;
 const fileName = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9\-_.]*[a-zA-Z0-9])?$/;
@@ -291,9 +291,9 @@ function checkLabels(spec: ServiceSpec, stored: Service | undefined): void {
   const problemAfter = (previous?: ServiceSpec) =>
     labelProblem("service", labels, previous?.annotations?.labels) ??
     containerLabelProblem(ofContainer(spec), ofContainer(previous), labels);
+  const problem = problemAfter(stored?.spec);
   // A rollback may restore a label that was accepted when it was stored.
-  const problem = problemAfter(stored?.previousSpec) && problemAfter(stored?.spec);
-  if (problem) throw invalidArgument(problem);
+  if (problem && problemAfter(stored?.previousSpec)) throw invalidArgument(problem);
   if (spec.endpoint?.mode === EndpointSpec_ResolutionMode.DNSRR && labelValue(labels, "skein.balance") !== "random") {
     throw invalidArgument(`label skein.balance needs endpoint mode vip: with dnsrr, clients choose the task`);
   }
