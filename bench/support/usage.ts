@@ -47,3 +47,17 @@ export async function engineShare(init: number, ms: number): Promise<number> {
   await delay(ms);
   return (100 * (engineMs(init) - before)) / ms;
 }
+
+/** CPU time so far of a whole host, in ms. It includes the processes that have exited, such as OCI runtimes and shims. */
+export function hostMs(init: number): number {
+  const stats = [...filesOf(init, "stat"), readFileSync(`/proc/${init}/stat`, "utf8")];
+  return stats.reduce((sum, stat) => sum + cpuMsIn(stat) + childrenMsIn(stat), 0);
+}
+
+/** CPU time of this process's children that have exited, in ms. */
+export const childrenMs = (): number => childrenMsIn(readFileSync("/proc/self/stat", "utf8"));
+
+function childrenMsIn(stat: string): number {
+  const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+  return 10 * (Number(fields[13]) + Number(fields[14]));
+}
