@@ -19,7 +19,7 @@ export interface StackMember {
  * Returns the services that share one of a task's networks. `docker stack rm` removes them one by one, so the task of a
  * removed service also gets the removed ones. It would otherwise use another stack's database while it stops.
  */
-export function stackMembers(
+export function reservedNames(
   entries: readonly StackEntry[],
   serviceId: string,
   networkIds: readonly string[],

@@ -1,6 +1,6 @@
 /** Decides which names and which participants belong to a task's own stack. Pure. */
 import { memoizeLast } from "../../base/collections/memo.ts";
-import { type StackEntry, type StackMember, stackMembers } from "../../base/net/stack-names.ts";
+import { reservedNames, type StackEntry, type StackMember } from "../../base/net/stack-names.ts";
 
 export interface OwnStack {
   readonly name: string;
@@ -26,7 +26,7 @@ function scopeOf(
   networks: readonly { readonly id: string }[],
 ): StackScope {
   const networkIds = networks.map(({ id }) => id);
-  const services = [...sent, ...stackMembers(entries ?? [], serviceId, networkIds)];
+  const services = [...sent, ...reservedNames(entries ?? [], serviceId, networkIds)];
   const members = new Set(services.map(({ name }) => name));
   const names = new Set(
     services

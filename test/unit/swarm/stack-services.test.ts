@@ -6,7 +6,7 @@ import { type AssignmentsMessage, AssignmentsMessageSchema } from "#proto/docker
 import { NodeSchema, type Service, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
-import { type StackTable, stackMembers, withStackChanges } from "../../../src/base/net/stack-names.ts";
+import { reservedNames, type StackTable, withStackChanges } from "../../../src/base/net/stack-names.ts";
 import { assignmentChanges } from "../../../src/swarm/agent/assignments.ts";
 import { managerPlugin } from "../../../src/swarm/manager/common/tasks.ts";
 import { AssignmentSet } from "../../../src/swarm/manager/serving/dispatcher/assignments.ts";
@@ -47,7 +47,7 @@ async function nodeWith(plugins: typeof current) {
     run: (started: Service) => store.update((tx) => tx.create("task", taskOf(started))),
     remove: (kind: "service" | "task", { id }: Service) => store.update((tx) => tx.remove(kind, id)),
     namesOf: ({ id }: Service) =>
-      [...(lists.get(id) ?? []), ...stackMembers(node.table.get("shop") ?? [], id, ["a"])]
+      [...(lists.get(id) ?? []), ...reservedNames(node.table.get("shop") ?? [], id, ["a"])]
         .flatMap(({ aliases }) => aliases)
         .sort(),
   };

@@ -6,7 +6,12 @@ import { isDeepStrictEqual } from "node:util";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import { isProxyNetwork } from "../../../../base/net/https-labels.ts";
-import { type StackChange, type StackEntry, type StackMember, stackMembers } from "../../../../base/net/stack-names.ts";
+import {
+  reservedNames,
+  type StackChange,
+  type StackEntry,
+  type StackMember,
+} from "../../../../base/net/stack-names.ts";
 import { STACK_LABEL, serviceWorkload } from "../../../../base/policy/identity.ts";
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
@@ -113,7 +118,7 @@ export class SentStacks {
     const networkIds = task.networks.flatMap(({ network }) =>
       network && !isProxyNetwork(network.spec?.annotations?.labels) ? network.id : [],
     );
-    return stackMembers([...entries], task.serviceId, networkIds);
+    return reservedNames([...entries], task.serviceId, networkIds);
   }
 
   #open(store: Reader, name: string): SentStack {
