@@ -10,6 +10,8 @@ import { SimWorld } from "./world.ts";
 const CLIENTS = 4;
 const TURNS = 4;
 const POLL_MS = 2_000;
+/** A simulated leader that dies during a commit never responds. A real manager gives up after this time. */
+const WRITE_TIMEOUT_MS = 20_000;
 const MINUTE_MS = 60_000;
 
 async function compete(seed: number): Promise<void> {
@@ -19,7 +21,8 @@ async function compete(seed: number): Promise<void> {
   const pause = (ms: number) => sleep(cluster.time, ms);
   const call = (method: string, path: string, body?: object) => {
     const daemon = cluster.managers[below(cluster.managers.length)]?.daemon ?? assert.fail();
-    return daemon.request(method, `/skein/v1/stacks/app/${path}`, body).catch(() => undefined);
+    const response = daemon.request(method, `/skein/v1/stacks/app/${path}`, body).catch(() => undefined);
+    return Promise.race([response, pause(WRITE_TIMEOUT_MS).then(() => undefined)]);
   };
   const applying = new Set<string>();
   const heardAt = new Map<string, number>();

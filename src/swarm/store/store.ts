@@ -5,13 +5,14 @@
  * group-committed in order, which shares the cost of an fsync. Each object's version is the backend's revision, and the
  * backend compares it (optimistic concurrency), so two conflicting writes cannot both succeed.
  */
-import type { Clock } from "../../base/time/clock.ts";
-import { SkeinError, unavailable } from "../../base/errors.ts";
+
 import { pushAll } from "../../base/collections/list.ts";
+import { SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { type StoreBackend, type Entry, TooLarge } from "./backend.ts";
-import { type Reader, ObjectTables } from "./memory.ts";
-import { objectKinds, type ObjectKind, type ObjectOf, versionOf, withVersion } from "./objects.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import { type Entry, type StoreBackend, TooLarge } from "./backend.ts";
+import { ObjectTables, type Reader } from "./memory.ts";
+import { type ObjectKind, type ObjectOf, objectKinds, versionOf, withVersion } from "./objects.ts";
 import { Overlay, type Transaction, type Write } from "./transaction.ts";
 
 /** One change of a commit. */
@@ -35,6 +36,7 @@ const MAX_RACES = 10;
 const closed = () => unavailable("the swarm store is closed");
 
 interface Job {
+  readonly urgent: boolean;
   run(tx: Transaction): void;
   resolve(): void;
   reject(error: unknown): void;
@@ -117,8 +119,7 @@ export class ObjectStore {
 
   /**
    * Runs `fn` in a transaction and resolves with its result once it is durable and visible. `fn` may run more than once
-   * and must have no side effects. If it throws, nothing is written. An `urgent` transaction goes to the front of the
-   * queue.
+   * and must have no side effects. If it throws, nothing is written. An `urgent` transaction goes before all that are not.
    */
   update<T>(fn: (tx: Transaction) => T, urgent = false): Promise<T> {
     return new Promise<T>((resolve, reject) => {
@@ -128,13 +129,15 @@ export class ObjectStore {
       }
       let value: T;
       const job: Job = {
+        urgent,
         run: (tx) => {
           value = fn(tx);
         },
         resolve: () => resolve(value),
         reject,
       };
-      if (urgent) this.#queue.unshift(job);
+      const place = urgent ? this.#queue.findIndex((queued) => !queued.urgent) : -1;
+      if (place >= 0) this.#queue.splice(place, 0, job);
       else this.#queue.push(job);
       if (!this.#busy) {
         this.#busy = true;
@@ -142,6 +145,11 @@ export class ObjectStore {
         queueMicrotask(() => void this.#drain());
       }
     });
+  }
+
+  /** Like `update`, for a user's request. It does not queue behind the writes of the control loops. */
+  updateForUser<T>(fn: (tx: Transaction) => T): Promise<T> {
+    return this.update(fn, true);
   }
 
   /**

@@ -1,6 +1,7 @@
 /** The orchestrator lets a client finish a series of requests before it plans their services. */
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
+import type { Transaction } from "../../../src/swarm/store/transaction.ts";
 import { createWorld, service } from "./support/world.ts";
 
 async function swarm(t: TestContext) {
@@ -63,4 +64,15 @@ test("another service's task is replaced during a burst", async (t) => {
     world.wanted(id).map((task) => task.id === failed),
     [false],
   );
+});
+
+test("requests are written in their order, and before the queued writes of the loops", async (t) => {
+  const { world } = await swarm(t);
+  const order: string[] = [];
+  const names = (tx: Transaction) => tx.all("service").map(({ spec }) => spec?.annotations?.name ?? "");
+  await Promise.all([
+    world.store.update((tx) => order.push(...names(tx))),
+    ...["a", "b"].map((name) => world.control.createService(service(1, { annotations: { name } }))),
+  ]);
+  assert.deepEqual(order, ["a", "b"]);
 });

@@ -33,19 +33,20 @@ import { labelProblem } from "../../../../base/labels/validate.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
 import { validityOf } from "../../../ca/certificates.ts";
 import { formatUnlockKey } from "../../../ca/encryption-at-rest.ts";
-import { lastRebalanceAt } from "../../../status/move-status.ts";
 import { removeReleasesOfEmptyStack } from "../../../releases/removal.ts";
+import { isIngress } from "../../../specs/ingress.ts";
 import { initialHold, stackOf } from "../../../specs/start-order.ts";
+import { lastRebalanceAt } from "../../../status/move-status.ts";
+import { isInternalSecret } from "../../../store/internal-secrets.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { type ObjectKind, type ObjectOf, versionOf } from "../../../store/objects.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import type { ControlApi } from "../../../types.ts";
-import { AllocatorState } from "../../deciding/allocator/state.ts";
-import { withClusterDefaults } from "../../membership/bootstrap.ts";
 import { PREDEFINED_LABEL } from "../../common/defaults.ts";
-import { rootAfter } from "../../membership/ca/desired-root-ca.ts";
-import type { ExternalCaSource } from "../../membership/ca/external-cas.ts";
+import { rpcError } from "../../common/errors.ts";
+import { isDrained, isJob, isOver, isReconnecting } from "../../common/tasks.ts";
+import { AllocatorState } from "../../deciding/allocator/state.ts";
 import {
   dataApi,
   dropLeftoverPins,
@@ -54,37 +55,36 @@ import {
   storeNewService,
   writeService,
 } from "../../deciding/data/index.ts";
-import { generatesUnlockKey, unlockKeyOf } from "../../membership/keys/autolock.ts";
-import { rotationsDue } from "../../membership/keys/network-keys.ts";
-import type { LogBroker } from "../logs/log-broker.ts";
+import { keepsRun } from "../../deciding/jobs/record.ts";
+import { createdJob, runJob, stopJob, updatedJob } from "../../deciding/jobs/transitions.ts";
+import { possibleReplacements } from "../../deciding/orchestrator/fetching/fetch-rules.ts";
+import { storedInputs } from "../../deciding/orchestrator/inputs.ts";
 import { nextRollout, rolloutAfterDeploy } from "../../deciding/orchestrator/rollouts/record.ts";
 import { rollbackTargetAfter, rolledBack } from "../../deciding/orchestrator/rollouts/rollback-target.ts";
-import { storedInputs } from "../../deciding/orchestrator/inputs.ts";
 import { readSlots } from "../../deciding/orchestrator/slots/scaling.ts";
-import { isUpdatePaused } from "../../deciding/orchestrator/updates/update-status.ts";
 import { endTask } from "../../deciding/orchestrator/slots/stops.ts";
+import { isUpdatePaused } from "../../deciding/orchestrator/updates/update-status.ts";
 import {
   defaultEncryptionOf,
   wireguardDefaultObstacles,
   withDefaultEncryption,
 } from "../../deciding/overlay/default-encryption.ts";
 import { previewNode, previewService } from "../../deciding/preview.ts";
-import { possibleReplacements } from "../../deciding/orchestrator/fetching/fetch-rules.ts";
 import { planRebalance } from "../../deciding/scheduler/rebalance.ts";
-import { isDrained, isJob, isOver, isReconnecting } from "../../common/tasks.ts";
+import { rollbackRefusal } from "../../deciding/validation/rollback-refusal.ts";
+import { checkNetwork, checkService, resolveNetworks, usersOfNetwork } from "../../deciding/validation/specs.ts";
+import { withClusterDefaults } from "../../membership/bootstrap.ts";
+import { rootAfter } from "../../membership/ca/desired-root-ca.ts";
+import type { ExternalCaSource } from "../../membership/ca/external-cas.ts";
+import { generatesUnlockKey, unlockKeyOf } from "../../membership/keys/autolock.ts";
+import { rotationsDue } from "../../membership/keys/network-keys.ts";
+import type { LogBroker } from "../logs/log-broker.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
 import { dependencyApi } from "./dependencies.ts";
-import { rpcError } from "../../common/errors.ts";
+import { removeOneOffsOf } from "./one-offs.ts";
 import { atSpecVersion, atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { checkDemotable, checkPromotable } from "./roles.ts";
-import { removeOneOffsOf } from "./one-offs.ts";
 import { serviceStopApi } from "./service-stop.ts";
-import { checkNetwork, checkService, resolveNetworks, usersOfNetwork } from "../../deciding/validation/specs.ts";
-import { keepsRun } from "../../deciding/jobs/record.ts";
-import { createdJob, runJob, stopJob, updatedJob } from "../../deciding/jobs/transitions.ts";
-import { rollbackRefusal } from "../../deciding/validation/rollback-refusal.ts";
-import { isIngress } from "../../../specs/ingress.ts";
-import { isInternalSecret } from "../../../store/internal-secrets.ts";
 
 interface ControlOptions {
   readonly store: ObjectStore;
@@ -135,7 +135,7 @@ export function createControl(options: ControlOptions): ControlApi {
       checkCluster(spec);
       const rootCa = await rootAfter(before, spec, options.clock.now(), options.authorities);
       const write = () =>
-        store.update((tx) => {
+        store.updateForUser((tx) => {
           const cluster = atVersion(tx, "cluster", clusterId, version);
           const updated = updatedCluster(cluster, spec, rotation);
           tx.update("cluster", { ...updated, rootCa: { ...rootCa, joinTokens: updated.rootCa?.joinTokens } });
@@ -151,7 +151,7 @@ export function createControl(options: ControlOptions): ControlApi {
       return current("cluster", clusterId);
     },
     setWireguardByDefault: (wireguardByDefault) =>
-      store.update((tx) => {
+      store.updateForUser((tx) => {
         const obstacles = wireguardByDefault ? wireguardDefaultObstacles(tx.all("node")) : [];
         if (obstacles.length > 0) throw rpcError("FailedPrecondition", obstacles.join("; "));
         const cluster = tx.get("cluster", clusterId);
@@ -164,7 +164,7 @@ export function createControl(options: ControlOptions): ControlApi {
       const spec = canonicalMessage(NodeSpecSchema, given);
       const demotes = spec.desiredRole !== NodeRole.MANAGER && store.view.get("node", id)?.managerStatus !== undefined;
       const working = demotes ? await options.checkManagers?.(id) : undefined;
-      await store.update((tx) => {
+      await store.updateForUser((tx) => {
         const before = atVersion(tx, "node", id, version);
         const node = changedNode(before, spec, tx, working);
         const drainedAt = isDrained(before) ? before.drainedAt : timestampFromMs(options.clock.now());
@@ -180,14 +180,14 @@ export function createControl(options: ControlOptions): ControlApi {
         options.clock,
       );
     },
-    removeNode: (id, force) => store.update((tx) => removeNode(tx, clusterId, id, force, options.clock.now())),
+    removeNode: (id, force) => store.updateForUser((tx) => removeNode(tx, clusterId, id, force, options.clock.now())),
 
     services: () => store.view.all("service"),
     service: (id) => store.view.get("service", id),
     createService: async (given) => {
       const spec = canonicalMessage(ServiceSpecSchema, given);
       const id = swarmId();
-      const work = store.update((tx) => {
+      const work = store.updateForUser((tx) => {
         const resolved = resolveNetworks(spec, tx);
         checkService(resolved, tx);
         const version = create(VersionSchema, { index: store.revision });
@@ -206,7 +206,7 @@ export function createControl(options: ControlOptions): ControlApi {
     },
     updateService: async (id, version, given, rollback) => {
       const spec = canonicalMessage(ServiceSpecSchema, given);
-      const work = store.update((tx) => {
+      const work = store.updateForUser((tx) => {
         const service = atSpecVersion(tx, id, version);
         const after = rollback ? rolled(service, tx, options) : updatedService(service, spec, tx, options);
         writeService(tx, service, after, options.clock.now());
@@ -225,7 +225,7 @@ export function createControl(options: ControlOptions): ControlApi {
       return previewService({ ...after, specVersion }, view, options.clock);
     },
     removeService: (id) =>
-      store.update((tx) => {
+      store.updateForUser((tx) => {
         const service = tx.get("service", id);
         if (!service) throw rpcError("NotFound", `service ${id} not found`);
         removeServiceWithData(tx, service, options.clock.now());
@@ -234,11 +234,11 @@ export function createControl(options: ControlOptions): ControlApi {
       }),
     ...serviceStopApi(store, options.clock),
     runJob: async (id) => {
-      await store.update((tx) => runJob(tx, id, options.clock.now()));
+      await store.updateForUser((tx) => runJob(tx, id, options.clock.now()));
       return current("service", id);
     },
     stopJob: async (id) => {
-      await store.update((tx) => stopJob(tx, id));
+      await store.updateForUser((tx) => stopJob(tx, id));
       return current("service", id);
     },
     ...dataApi(store, options.clock),
@@ -247,7 +247,7 @@ export function createControl(options: ControlOptions): ControlApi {
     tasks: () => store.view.all("task"),
     task: (id) => store.view.get("task", id),
     removeTask: (id) =>
-      store.update((tx) => {
+      store.updateForUser((tx) => {
         if (!tx.get("task", id)) throw rpcError("NotFound", `task ${id} not found`);
         tx.remove("task", id);
       }),
@@ -264,7 +264,7 @@ export function createControl(options: ControlOptions): ControlApi {
     networks: () => store.view.all("network"),
     network: (id) => store.view.get("network", id),
     createNetwork: (spec) => createNetwork(options, canonicalMessage(NetworkSpecSchema, spec)),
-    removeNetwork: (id) => store.update((tx) => removeNetwork(tx, id)),
+    removeNetwork: (id) => store.updateForUser((tx) => removeNetwork(tx, id)),
 
     ...dependencyApi(store),
 
@@ -375,7 +375,7 @@ function rolled(service: Service, tx: Reader, options: ControlOptions): Service 
 
 async function createNetwork({ store, clusterId, allocated }: ControlOptions, given: NetworkSpec) {
   const id = swarmId();
-  const work = store.update((tx) => {
+  const work = store.updateForUser((tx) => {
     const spec = withDefaultEncryption(given, defaultEncryptionOf(tx.get("cluster", clusterId)));
     checkNetwork(spec, tx, allocated());
     tx.create("network", create(NetworkSchema, { id, spec }));

@@ -22,12 +22,12 @@ import type { ObjectOf } from "../../../store/objects.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import type { ControlApi } from "../../../types.ts";
-import { tasksKeptWithData } from "../../deciding/data/planning.ts";
-import { dependenciesOf } from "../../common/tasks.ts";
-import { specsInUse } from "../../deciding/jobs/record.ts";
 import { outOfSequence, rpcError } from "../../common/errors.ts";
-import { atVersion, canonicalMessage, creating } from "./preconditions.ts";
+import { dependenciesOf } from "../../common/tasks.ts";
+import { tasksKeptWithData } from "../../deciding/data/planning.ts";
+import { specsInUse } from "../../deciding/jobs/record.ts";
 import { checkFileName } from "../../deciding/validation/specs.ts";
+import { atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
 
 export const MAX_SECRET_BYTES = 500 * 1024;
@@ -67,7 +67,7 @@ export function dependencyApi(store: ObjectStore): Half {
     return object;
   };
   const remove = (kind: "secret" | "config") => (id: string) =>
-    store.update((tx) => {
+    store.updateForUser((tx) => {
       const object = tx.get(kind, id);
       if (!object) throw rpcError("NotFound", `could not find ${kind} ${id}`);
       const users = usersOf(kind, id, tx);
@@ -88,13 +88,13 @@ export function dependencyApi(store: ObjectStore): Half {
       await creating(
         "secret",
         name,
-        store.update((tx) => tx.create("secret", secret)),
+        store.updateForUser((tx) => tx.create("secret", secret)),
       );
       return get("secret", secret.id);
     },
     updateSecret: async (id, version, given) => {
       const spec = canonicalMessage(SecretSpecSchema, given);
-      await store.update((tx) => {
+      await store.updateForUser((tx) => {
         const stored = atVersion(tx, "secret", id, version);
         const problem = !hasContent(stored, spec) && siteSecretProblem(stored, spec.data, tx);
         if (problem) throw rpcError("InvalidArgument", problem);
@@ -105,7 +105,7 @@ export function dependencyApi(store: ObjectStore): Half {
     removeSecret: remove("secret"),
     internalSecrets: (prefix) => internalSecrets(store.view, prefix),
     putInternalSecret: (name, data, version) =>
-      store.update((tx) => {
+      store.updateForUser((tx) => {
         if (data) checkSize("secret", data, MAX_SECRET_BYTES);
         if (version !== undefined && version !== (internalSecret(tx, name)?.version ?? 0n)) throw outOfSequence();
         putInternalSecret(tx, name, data);
@@ -119,13 +119,13 @@ export function dependencyApi(store: ObjectStore): Half {
       await creating(
         "config",
         name,
-        store.update((tx) => tx.create("config", config)),
+        store.updateForUser((tx) => tx.create("config", config)),
       );
       return get("config", config.id);
     },
     updateConfig: async (id, version, given) => {
       const spec = canonicalMessage(ConfigSpecSchema, given);
-      await store.update((tx) =>
+      await store.updateForUser((tx) =>
         update(tx, "config", atVersion(tx, "config", id, version), spec, () => newConfig(spec)),
       );
       return get("config", id);

@@ -14,6 +14,7 @@ import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import type { ControlApi } from "../../../types.ts";
 import { accessOf } from "../../../volumes/access.ts";
+import { isDesiredRunning, isJob, isOnNode, isOver } from "../../common/tasks.ts";
 import { currentRun, jobFactsOf } from "../../deciding/jobs/outcome.ts";
 import { hasNoReplicas, isRunActive, scheduleOf } from "../../deciding/jobs/record.ts";
 import { runJob } from "../../deciding/jobs/transitions.ts";
@@ -22,7 +23,6 @@ import { storedInputs } from "../../deciding/orchestrator/inputs.ts";
 import { readSlots } from "../../deciding/orchestrator/slots/scaling.ts";
 import { STOPPED_ON_REQUEST } from "../../deciding/orchestrator/slots/stops.ts";
 import { nextTask } from "../../deciding/orchestrator/tasks/next-task.ts";
-import { isDesiredRunning, isJob, isOnNode, isOver } from "../../common/tasks.ts";
 
 function stoppableService(view: Reader, id: string): Service {
   const service = view.get("service", id);
@@ -66,9 +66,9 @@ export function serviceStopApi(
     async stopService(id, timeoutSeconds) {
       stoppableService(store.view, id);
       await setTimeouts(id, timeoutSeconds);
-      await store.update((tx) => tx.update("service", { ...stoppableService(tx, id), stopped: true }));
+      await store.updateForUser((tx) => tx.update("service", { ...stoppableService(tx, id), stopped: true }));
     },
-    startService: (id) => store.update((tx) => startService(tx, id, clock.now())),
+    startService: (id) => store.updateForUser((tx) => startService(tx, id, clock.now())),
     async restartService(id, timeoutSeconds) {
       const { spec } = stoppableService(store.view, id);
       if (!scheduleOf(spec)) {
@@ -79,7 +79,7 @@ export function serviceStopApi(
             evict(tx, task, "request", clock.now(), STOPPED_ON_REQUEST);
         });
       }
-      await store.update((tx) => startService(tx, id, clock.now()));
+      await store.updateForUser((tx) => startService(tx, id, clock.now()));
     },
   };
 }
