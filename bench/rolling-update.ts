@@ -5,9 +5,9 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { hostOf } from "../src/lab/lab.ts";
 import { TestLab } from "../test/support/lab.ts";
-import { eventually } from "../test/support/wait.ts";
 import { ask } from "./support/api.ts";
 import { usageOf } from "./support/process.ts";
+import { eventually } from "../test/support/wait.ts";
 
 const SIZES = [30, 300] as const;
 const TIMEOUT_MS = 30 * 60_000;

@@ -1,7 +1,6 @@
 /** An in-process swarm node. It joins with a token and runs the real agent, with in-memory state. */
-
-import { type Logger, nullLogger } from "../../src/base/log.ts";
 import { systemClock } from "../../src/base/time/clock.ts";
+import { type Logger, nullLogger } from "../../src/base/log.ts";
 import { Agent } from "../../src/swarm/agent/agent.ts";
 import { Remotes } from "../../src/swarm/agent/remotes.ts";
 import { issuerOf } from "../../src/swarm/ca/certificates.ts";

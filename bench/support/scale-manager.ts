@@ -7,20 +7,20 @@ import {
   ServiceSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { Router } from "../../src/api/http/router.ts";
 import { createHttpServer } from "../../src/api/http/server.ts";
+import { Router } from "../../src/api/http/router.ts";
 import { watchRoutes } from "../../src/api/watch.ts";
 import { Emitter } from "../../src/base/async.ts";
-import { createLogger, nullLogger } from "../../src/base/log.ts";
 import { systemClock } from "../../src/base/time/clock.ts";
-import type { Diagnostics } from "../../src/diagnostics/diagnostics.ts";
-import { WatchHub } from "../../src/diagnostics/watch/watch.ts";
+import { createLogger, nullLogger } from "../../src/base/log.ts";
 import type { EngineContext } from "../../src/engine/context.ts";
 import type { Engine } from "../../src/engine/types.ts";
+import { WatchHub } from "../../src/diagnostics/watch/watch.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
 import type { StoreObject } from "../../src/swarm/types.ts";
 import { answer, pidsOf, usage, usageOf } from "./process.ts";
 import { IdleHost } from "./scale-host.ts";
+import type { Diagnostics } from "../../src/diagnostics/diagnostics.ts";
 
 const [stateDir = "", addr = ""] = process.argv.slice(2);
 const node = createSwarmNode({

@@ -3,9 +3,9 @@
  * notifies waiting callers. Changes that arrive while an earlier one is being applied are coalesced.
  */
 
-import { changesBetween } from "../base/collections/list.ts";
-import { messageOf } from "../base/errors.ts";
 import { sleep } from "../base/time/clock.ts";
+import { messageOf } from "../base/errors.ts";
+import { changesBetween } from "../base/collections/list.ts";
 import type { Core } from "./core.ts";
 import type { Datapath } from "./datapath/datapath.ts";
 import type { NetworkEncryption } from "./datapath/encryption.ts";
@@ -14,10 +14,10 @@ import type { GossipCluster } from "./discovery/cluster.ts";
 import type { Participant } from "./discovery/records.ts";
 import type { Changed } from "./discovery/tables.ts";
 import type { SandboxDns } from "./dns/sandbox-dns.ts";
-import type { PathMtu } from "./maintenance/path-mtu.ts";
-import { attachedTo } from "./plan/inputs.ts";
 import type { Neighbours } from "./sandboxes/neighbours.ts";
 import { type NamespaceKey, overlayKey } from "./state.ts";
+import type { PathMtu } from "./maintenance/path-mtu.ts";
+import { attachedTo } from "./plan/inputs.ts";
 
 export interface PropagationParts {
   readonly core: Core;

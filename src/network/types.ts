@@ -12,8 +12,8 @@ import type { Workload } from "../base/policy/identity.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
 import type { DriverName } from "./driver-names.ts";
-import type { DataPath, DataPathView, NetworkView } from "./inspect/types.ts";
 import type { ProberHost, TraceProber } from "./trace/protocol.ts";
+import type { DataPath, DataPathView, NetworkView } from "./inspect/types.ts";
 
 export { dropReasons } from "../gossip/types.ts";
 export { type DriverName, isDriver } from "./driver-names.ts";

@@ -6,9 +6,9 @@ import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import { memoize, memoizeLast } from "../../base/collections/memo.ts";
 import type { StackEntry } from "../../base/net/stack-names.ts";
 import type { Participant } from "../discovery/records.ts";
-import type { NameLink, ServiceBinding } from "../types.ts";
 import { type OwnStack, type StackScope, stackScope } from "./own-stack.ts";
 import type { NameNetwork, NameRecord, NameView, SrvTarget } from "./resolver/types.ts";
+import type { NameLink, ServiceBinding } from "../types.ts";
 
 /** What DNS needs of a participant. */
 export type DnsParticipant = Omit<Participant, "service" | "hostAddress"> & {

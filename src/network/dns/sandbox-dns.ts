@@ -15,21 +15,21 @@ import type { GossipCluster } from "../discovery/cluster.ts";
 import { hasNames } from "../discovery/participants.ts";
 import { gatewayOf } from "../plan/inputs.ts";
 import { hasEgressRules, sandboxSubject } from "../policy/members.ts";
+import { DnsForwarder } from "./resolver/forwarder.ts";
+import { closeSockets, openSockets } from "./resolver/resolver.ts";
+import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
+import type { Forward, NameView, ResolverSockets, ResolverStats, Upstream } from "./resolver/types.ts";
+import { queryUpstream } from "./resolver/upstream.ts";
 import { type ResolverPorts, type SandboxState, sandboxKey } from "../state.ts";
 import { effectiveDns, hostsFile, requestedLoopback6, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
-import { InheritedRecords } from "./inherited-records.ts";
 import type { OwnStack } from "./own-stack.ts";
+import { inSearchOrder } from "./search-order.ts";
+import { InheritedRecords } from "./inherited-records.ts";
 import type { DesiredDns, ServedNetwork, ServedSandbox } from "./process/feed.ts";
 import { ResolverProcesses } from "./process/processes.ts";
 import type { LookupBatch, NameRules, SandboxConfig } from "./process/protocol.ts";
 import { DnsRecords, nameView, type SeenNetwork } from "./records.ts";
-import { DnsForwarder } from "./resolver/forwarder.ts";
-import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
-import { closeSockets, openSockets } from "./resolver/resolver.ts";
-import type { Forward, NameView, ResolverSockets, ResolverStats, Upstream } from "./resolver/types.ts";
-import { queryUpstream } from "./resolver/upstream.ts";
-import { inSearchOrder } from "./search-order.ts";
 
 /**
  * Returns the namespaces from which a `--dns` server is queried. A loopback address is tried in the container, then on

@@ -7,14 +7,14 @@ import type { AssignmentsMessage } from "#proto/docker/swarmkit/dispatcher_pb.js
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
 import { Emitter, Mutex } from "../../base/async.ts";
+import { createYielder } from "../../base/yield.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { Backoff } from "../../base/time/backoff.ts";
-import type { Clock } from "../../base/time/clock.ts";
 import { retryOnError } from "../../base/time/repeat.ts";
-import { createYielder } from "../../base/yield.ts";
-import type { Executor, TaskController } from "../types.ts";
 import { isStateful } from "../volumes/storage.ts";
+import type { Executor, TaskController } from "../types.ts";
 import { assignmentChanges } from "./assignments.ts";
 import type { Attachments } from "./attachments.ts";
 import { DependencyStore } from "./dependencies.ts";

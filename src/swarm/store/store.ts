@@ -6,10 +6,10 @@
  * backend compares it (optimistic concurrency), so two conflicting writes cannot both succeed.
  */
 
-import { pushAll } from "../../base/collections/list.ts";
-import { SkeinError, unavailable } from "../../base/errors.ts";
-import type { Logger } from "../../base/log.ts";
 import type { Clock } from "../../base/time/clock.ts";
+import { SkeinError, unavailable } from "../../base/errors.ts";
+import { pushAll } from "../../base/collections/list.ts";
+import type { Logger } from "../../base/log.ts";
 import { type Entry, type StoreBackend, TooLarge } from "./backend.ts";
 import { ObjectTables, type Reader } from "./memory.ts";
 import { type ObjectKind, type ObjectOf, objectKinds, versionOf, withVersion } from "./objects.ts";

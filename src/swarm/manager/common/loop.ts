@@ -3,9 +3,9 @@
  * never overlap. A failed tick is logged and retried with exponential backoff.
  */
 
+import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import { backoffDelay } from "../../../base/time/backoff.ts";
-import type { Clock } from "../../../base/time/clock.ts";
 
 interface LoopOptions {
   readonly name: string;

@@ -13,6 +13,7 @@ import { systemClock } from "../../../../src/base/time/clock.ts";
 import { openNft } from "../../../../src/kernel/netfilter/nft.ts";
 import { openNetNs, scratchNetNs } from "../../../../src/kernel/netns.ts";
 import { tcpConnectIn, udpSocketIn } from "../../../../src/kernel/sockets/socket.ts";
+import { tcpListenerIn } from "../../../support/listener.ts";
 import type { NetNs } from "../../../../src/kernel/types.ts";
 import { stopResolvers } from "../../../../src/network/dns/process/directory.ts";
 import type { DesiredDns } from "../../../../src/network/dns/process/feed.ts";
@@ -21,7 +22,6 @@ import { Framer, withLengthPrefix } from "../../../../src/network/dns/resolver/f
 import { nftTable } from "../../../../src/network/dns/resolver/nft-redirect.ts";
 import { closeSockets, openSockets } from "../../../../src/network/dns/resolver/resolver.ts";
 import { resolveIn } from "../../../support/dns-client.ts";
-import { tcpListenerIn } from "../../../support/listener.ts";
 import { isLong } from "../../../support/long-form.ts";
 import { eventually, hold } from "../../../support/wait.ts";
 import { ipam, spec } from "../../../unit/network/fixtures.ts";

@@ -33,20 +33,19 @@ import { labelProblem } from "../../../../base/labels/validate.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
 import { validityOf } from "../../../ca/certificates.ts";
 import { formatUnlockKey } from "../../../ca/encryption-at-rest.ts";
-import { removeReleasesOfEmptyStack } from "../../../releases/removal.ts";
-import { isIngress } from "../../../specs/ingress.ts";
-import { initialHold, stackOf } from "../../../specs/start-order.ts";
 import { lastRebalanceAt } from "../../../status/move-status.ts";
-import { isInternalSecret } from "../../../store/internal-secrets.ts";
+import { removeReleasesOfEmptyStack } from "../../../releases/removal.ts";
+import { initialHold, stackOf } from "../../../specs/start-order.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { type ObjectKind, type ObjectOf, versionOf } from "../../../store/objects.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import type { ControlApi } from "../../../types.ts";
-import { PREDEFINED_LABEL } from "../../common/defaults.ts";
-import { rpcError } from "../../common/errors.ts";
-import { isDrained, isJob, isOver, isReconnecting } from "../../common/tasks.ts";
 import { AllocatorState } from "../../deciding/allocator/state.ts";
+import { withClusterDefaults } from "../../membership/bootstrap.ts";
+import { PREDEFINED_LABEL } from "../../common/defaults.ts";
+import { rootAfter } from "../../membership/ca/desired-root-ca.ts";
+import type { ExternalCaSource } from "../../membership/ca/external-cas.ts";
 import {
   dataApi,
   dropLeftoverPins,
@@ -55,36 +54,37 @@ import {
   storeNewService,
   writeService,
 } from "../../deciding/data/index.ts";
-import { keepsRun } from "../../deciding/jobs/record.ts";
-import { createdJob, runJob, stopJob, updatedJob } from "../../deciding/jobs/transitions.ts";
-import { possibleReplacements } from "../../deciding/orchestrator/fetching/fetch-rules.ts";
-import { storedInputs } from "../../deciding/orchestrator/inputs.ts";
+import { generatesUnlockKey, unlockKeyOf } from "../../membership/keys/autolock.ts";
+import { rotationsDue } from "../../membership/keys/network-keys.ts";
+import type { LogBroker } from "../logs/log-broker.ts";
 import { nextRollout, rolloutAfterDeploy } from "../../deciding/orchestrator/rollouts/record.ts";
 import { rollbackTargetAfter, rolledBack } from "../../deciding/orchestrator/rollouts/rollback-target.ts";
+import { storedInputs } from "../../deciding/orchestrator/inputs.ts";
 import { readSlots } from "../../deciding/orchestrator/slots/scaling.ts";
-import { endTask } from "../../deciding/orchestrator/slots/stops.ts";
 import { isUpdatePaused } from "../../deciding/orchestrator/updates/update-status.ts";
+import { endTask } from "../../deciding/orchestrator/slots/stops.ts";
 import {
   defaultEncryptionOf,
   wireguardDefaultObstacles,
   withDefaultEncryption,
 } from "../../deciding/overlay/default-encryption.ts";
 import { previewNode, previewService } from "../../deciding/preview.ts";
+import { possibleReplacements } from "../../deciding/orchestrator/fetching/fetch-rules.ts";
 import { planRebalance } from "../../deciding/scheduler/rebalance.ts";
-import { rollbackRefusal } from "../../deciding/validation/rollback-refusal.ts";
-import { checkNetwork, checkService, resolveNetworks, usersOfNetwork } from "../../deciding/validation/specs.ts";
-import { withClusterDefaults } from "../../membership/bootstrap.ts";
-import { rootAfter } from "../../membership/ca/desired-root-ca.ts";
-import type { ExternalCaSource } from "../../membership/ca/external-cas.ts";
-import { generatesUnlockKey, unlockKeyOf } from "../../membership/keys/autolock.ts";
-import { rotationsDue } from "../../membership/keys/network-keys.ts";
-import type { LogBroker } from "../logs/log-broker.ts";
+import { isDrained, isJob, isOver, isReconnecting } from "../../common/tasks.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
 import { dependencyApi } from "./dependencies.ts";
-import { removeOneOffsOf } from "./one-offs.ts";
+import { rpcError } from "../../common/errors.ts";
 import { atSpecVersion, atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { checkDemotable, checkPromotable } from "./roles.ts";
+import { removeOneOffsOf } from "./one-offs.ts";
 import { serviceStopApi } from "./service-stop.ts";
+import { checkNetwork, checkService, resolveNetworks, usersOfNetwork } from "../../deciding/validation/specs.ts";
+import { keepsRun } from "../../deciding/jobs/record.ts";
+import { createdJob, runJob, stopJob, updatedJob } from "../../deciding/jobs/transitions.ts";
+import { rollbackRefusal } from "../../deciding/validation/rollback-refusal.ts";
+import { isIngress } from "../../../specs/ingress.ts";
+import { isInternalSecret } from "../../../store/internal-secrets.ts";
 
 interface ControlOptions {
   readonly store: ObjectStore;

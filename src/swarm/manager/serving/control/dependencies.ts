@@ -22,12 +22,12 @@ import type { ObjectOf } from "../../../store/objects.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import type { ControlApi } from "../../../types.ts";
-import { outOfSequence, rpcError } from "../../common/errors.ts";
-import { dependenciesOf } from "../../common/tasks.ts";
 import { tasksKeptWithData } from "../../deciding/data/planning.ts";
+import { dependenciesOf } from "../../common/tasks.ts";
 import { specsInUse } from "../../deciding/jobs/record.ts";
-import { checkFileName } from "../../deciding/validation/specs.ts";
+import { outOfSequence, rpcError } from "../../common/errors.ts";
 import { atVersion, canonicalMessage, creating } from "./preconditions.ts";
+import { checkFileName } from "../../deciding/validation/specs.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
 
 export const MAX_SECRET_BYTES = 500 * 1024;

@@ -14,7 +14,6 @@ import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import type { ControlApi } from "../../../types.ts";
 import { accessOf } from "../../../volumes/access.ts";
-import { isDesiredRunning, isJob, isOnNode, isOver } from "../../common/tasks.ts";
 import { currentRun, jobFactsOf } from "../../deciding/jobs/outcome.ts";
 import { hasNoReplicas, isRunActive, scheduleOf } from "../../deciding/jobs/record.ts";
 import { runJob } from "../../deciding/jobs/transitions.ts";
@@ -23,6 +22,7 @@ import { storedInputs } from "../../deciding/orchestrator/inputs.ts";
 import { readSlots } from "../../deciding/orchestrator/slots/scaling.ts";
 import { STOPPED_ON_REQUEST } from "../../deciding/orchestrator/slots/stops.ts";
 import { nextTask } from "../../deciding/orchestrator/tasks/next-task.ts";
+import { isDesiredRunning, isJob, isOnNode, isOver } from "../../common/tasks.ts";
 
 function stoppableService(view: Reader, id: string): Service {
   const service = view.get("service", id);
