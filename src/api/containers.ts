@@ -12,7 +12,7 @@ import {
 import type { Engine, WaitCondition } from "../engine/types.ts";
 import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import type { ApiRequest } from "./http/request.ts";
-import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
+import { type ApiRoute, remoteRoute, route } from "./http/router.ts";
 import { containerSince152 } from "./removed-fields.ts";
 import { composeWarnings } from "./swarm/compose-warning.ts";
 
@@ -82,13 +82,15 @@ function waitReply(engine: Engine, request: ApiRequest<"name">): Reply {
 export function containerRoutes(engine: Engine): ApiRoute[] {
   const { containers } = engine;
   return [
-    remoteRoute("GET", "/containers/json", async ({ query }) => {
+    remoteRoute("GET", "/containers/json", async (request) => {
+      const { query } = request;
       const limit = query.int("limit");
       return json(
         await containers.written({
           all: query.bool("all"),
           ...(limit !== undefined && { limit }),
           size: query.bool("size"),
+          manifests: request.atLeast("1.48"),
           filters: query.filters(),
         }),
       );

@@ -12,7 +12,7 @@ import type { Engine, Json } from "../engine/types.ts";
 import type { RegistryAuth } from "../runtime/types.ts";
 import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import { type ApiRequest, parseJson } from "./http/request.ts";
-import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
+import { type ApiRoute, remoteRoute, route } from "./http/router.ts";
 import { imageSince152 } from "./removed-fields.ts";
 
 const authShape = struct({
@@ -81,7 +81,8 @@ function createImage(engine: Engine, request: ApiRequest): Reply {
       body.destroy();
     }
   }
-  return jsonStream(source === "-" ? engine.images.importTar(request.body, options) : fromUrl(), { patient: true });
+  const fromBody = () => engine.images.importTar(request.body, { comment: "Imported from -", ...options });
+  return jsonStream(source === "-" ? fromBody() : fromUrl(), { patient: true });
 }
 
 function save(engine: Engine, names: string[], platforms: readonly Platform[]): Reply {
@@ -159,7 +160,8 @@ export function imageRoutes(engine: Engine): ApiRoute[] {
       if (compareVersions(version, "1.54") >= 0 && query.bool("identity") && !options.manifests) {
         throw invalid("conflicting options: identity requires manifests=1");
       }
-      return json((await images.list(options)).map((image) => sizesAsOf(version, image)));
+      const uncounted = compareVersions(version, "1.51") < 0 && { Containers: -1 };
+      return json((await images.list(options)).map((image) => ({ ...sizesAsOf(version, image), ...uncounted })));
     }),
     // With the header `X-Skein-Keep-Tag: 1`, a pull names the image only by its digest.
     route("POST", "/images/create", (request) => createImage(engine, request)),

@@ -523,6 +523,8 @@ export interface ContainerList {
   readonly all: boolean;
   readonly limit?: number;
   readonly size: boolean;
+  /** Adds the manifest and platform of each container's image. */
+  readonly manifests?: boolean;
   readonly filters: Filters;
 }
 

@@ -410,10 +410,10 @@ test("version and info report the components", async () => {
   assert.equal(info.Name, "host");
   if (control) return;
   // Clients compare it with the releases of Docker that they support.
-  assert.equal(info.ServerVersion, "29.7.2");
+  assert.equal(info.ServerVersion, "29.10.2");
   const own = (JSON.parse(readFileSync("package.json", "utf8")) as { version: string }).version;
   const format =
     "{{.Server.Version}} {{.Server.Platform.Name}}{{range .Server.Components}} {{.Name}}={{.Version}}{{end}}";
   const reported = await host.ok("host", "version", "--format", format);
-  assert.ok(reported.startsWith(`29.7.2 Skein ${own} Engine=29.7.2 Skein=${own} `), reported);
+  assert.ok(reported.startsWith(`29.10.2 Skein ${own} Engine=29.10.2 Skein=${own} `), reported);
 });

@@ -286,6 +286,7 @@ test("zstd-compressed layers are pushed and pulled", {
   writeFileSync(archive, zstdCompressSync(readFileSync(archive)));
   await host.docker("rm", "zstd");
   const id = await host.docker("import", archive, name);
+  assert.equal(await host.docker("history", "--format", "{{.Comment}}", name), "Imported from -");
   await host.docker("push", name);
   await host.docker("rmi", name);
   await host.docker("pull", name);
@@ -392,6 +393,13 @@ test("an image's manifest, platform, sizes and containers are returned on reques
     (await ask(`v${version}/images/json?manifests=1`)).find(({ Id }: { Id: string }) => Id === image.Id).Manifests;
   assert.deepEqual(await listed("1.47"), [manifest]);
   assert.equal(await listed("1.46"), undefined, "this API version lacks the field");
+  const entry = (await ask("v1.57/images/json?manifests=1")).find(({ Id }: { Id: string }) => Id === image.Id);
+  assert.deepEqual([entry.Size, entry.Containers], [manifest.Size.Total, 1]);
+  const [container] = await ask("v1.48/containers/json?all=1");
+  assert.deepEqual(container.ImageManifestDescriptor, {
+    ...manifest.Descriptor,
+    platform: manifest.ImageData.Platform,
+  });
   await host.clear();
 });
 

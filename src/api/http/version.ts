@@ -2,11 +2,11 @@
 import { invalid } from "../../base/errors.ts";
 import { compareVersions } from "../../base/process/programs.ts";
 
-/** The newest and oldest supported Engine API versions. CLI 29 supports up to 1.55. */
-export const MAX_API = "1.55";
+/** The newest and oldest supported Engine API versions. Docker 29.10 supports up to 1.57. */
+export const MAX_API = "1.57";
 export const MIN_API = "1.24";
 /** The Docker Engine release that has this API. Clients compare it with the releases that they support. */
-export const DOCKER_RELEASE = "29.7.2";
+export const DOCKER_RELEASE = "29.10.2";
 
 /** Splits "/v1.47/containers/json"; a path without prefix means the newest version. */
 export function splitVersion(path: string): { version: string; path: string; versioned: boolean } {

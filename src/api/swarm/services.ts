@@ -4,25 +4,30 @@
 import { create } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpec_PullOptionsSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { strict } from "../../base/go-json.ts";
 import { forbidden, invalid } from "../../base/errors.ts";
+import { strict } from "../../base/go-json.ts";
 import { randomName } from "../../engine/containers/config/names.ts";
 import { inheritCredentials } from "../../engine/swarm/images/credentials.ts";
 import type { Filters } from "../../engine/types.ts";
 import { updateWithPasswordFirst } from "../../swarm/https/password-first.ts";
 import { httpsWarnings } from "../../swarm/https/warnings.ts";
-import { withDefaults } from "../../swarm/specs/defaults.ts";
+import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
+import { skippedVersionWarnings } from "../../swarm/manager/deciding/orchestrator/rollouts/rollback-target.ts";
 import { contentChanges } from "../../swarm/manager/serving/control/versions.ts";
-import { missingCallers, liftedPolicy } from "../../swarm/policy/warnings.ts";
+import { liftedPolicy, missingCallers } from "../../swarm/policy/warnings.ts";
+import { withDefaults } from "../../swarm/specs/defaults.ts";
+import { nameOf, stoppedText } from "../../swarm/status/names.ts";
 import { serviceStatuses } from "../../swarm/status/service-status.ts";
+import type { ControlApi } from "../../swarm/types.ts";
 import { dataWarnings } from "../../swarm/volumes/pin-warnings.ts";
 import { startFirstWarnings } from "../../swarm/volumes/start-first-warning.ts";
-import type { ControlApi } from "../../swarm/types.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
+import { blockedUpdateWarnings } from "./blocked-update.ts";
 import { type ServiceSpecJson, serviceSpec, serviceSpecToProto, serviceToJson } from "./convert/service.ts";
 import { acceptFilters, byLabels, byPrefix, byValue } from "./filters.ts";
+import { managerOf } from "./https.ts";
 import { logsReply } from "./logs.ts";
 import {
   controlOf,
@@ -33,13 +38,8 @@ import {
   swarmRoute,
   versionParameter,
 } from "./lookup.ts";
-import { managerOf } from "./https.ts";
-import { specForApiVersion } from "./versions.ts";
-import { blockedUpdateWarnings } from "./blocked-update.ts";
-import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
-import { skippedVersionWarnings } from "../../swarm/manager/deciding/orchestrator/rollouts/rollback-target.ts";
 import { otherVolumeWarnings } from "./start-warnings.ts";
-import { nameOf, stoppedText } from "../../swarm/status/names.ts";
+import { specForApiVersion } from "./versions.ts";
 
 const modeNames = {
   replicated: "replicated",
@@ -109,6 +109,11 @@ function pinWarnings(request: ApiRequest, image: string): string[] {
   ];
 }
 
+function hasSwapWithoutLimit(spec: Service["spec"]): boolean {
+  const resources = spec?.task?.resources;
+  return resources?.swapBytes !== undefined && !resources.limits?.memoryBytes;
+}
+
 export async function readSpec(api: SwarmApi, control: ControlApi, request: ApiRequest, updated?: string) {
   // `strict` is for a spec that a person has written, in which a field that Docker would ignore is a mistake.
   const isStrict = request.query.bool("strict");
@@ -133,6 +138,9 @@ export async function resolveSpec(
   const runtime = spec.task?.runtime;
   if (runtime?.case !== "container") throw invalid("service does not use container tasks");
   const service = updated === undefined ? undefined : findService(control, updated);
+  // An earlier release accepted such a spec, and its service must remain open to scaling and updates.
+  if (hasSwapWithoutLimit(spec) && !hasSwapWithoutLimit(service?.spec))
+    throw invalid("memory swap provided, but no memory-limit was set");
   const container = runtime.value;
   const registryAuth = auth(request);
   if (registryAuth) container.pullOptions = create(ContainerSpec_PullOptionsSchema, { registryAuth });

@@ -1,22 +1,24 @@
 /** Lists and filters containers for `docker ps`. */
 import { inParallel } from "../../base/async.ts";
-import { createYielder } from "../../base/yield.ts";
 import { invalid } from "../../base/errors.ts";
+import { createYielder } from "../../base/yield.ts";
 import type { NetworkSpec } from "../../network/types.ts";
 import type { Image } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import { exact, flag, knownFilters, labels, pattern } from "../filters.ts";
+import { manifestDescriptor } from "../images/manifests.ts";
+import type { Container } from "../store/container.ts";
+import type { ContainerRecord } from "../store/container-record.ts";
 import { humanDuration, parseRfc3339 } from "../time.ts";
 import type { Filters, Json, Unwritten } from "../types.ts";
-import type { Container } from "../store/container.ts";
-import { endpointOf } from "./network/endpoint.ts";
 import { endpointDocument, mountDocument, sizes, withoutEmpty } from "./inspect.ts";
+import { endpointOf } from "./network/endpoint.ts";
 import { linkNames } from "./network/links.ts";
-import { exposedPorts, showsPorts, parsePort, portList } from "./network/ports.ts";
-import type { ContainerRecord } from "../store/container-record.ts";
+import { exposedPorts, parsePort, portList, showsPorts } from "./network/ports.ts";
 
 const known = [
   "ancestor",
+  "annotation",
   "before",
   "exited",
   "expose",
@@ -67,6 +69,7 @@ export interface ListOptions {
   readonly all: boolean;
   readonly limit?: number | undefined;
   readonly size: boolean;
+  readonly manifests?: boolean;
   readonly filters: Filters;
 }
 
@@ -120,7 +123,12 @@ export async function writeContainers(ctx: EngineContext, options: ListOptions):
       sizesOf.set(container, withoutEmpty(await sizes(ctx, container.record, images), ["SizeRw"]));
     });
   }
-  const lookups: Lookups = { images, networks: ctx.networks.finder(), links: linkNames(ctx) };
+  const lookups: Lookups = {
+    images,
+    networks: ctx.networks.finder(),
+    links: linkNames(ctx),
+    manifests: options.manifests ?? false,
+  };
   return selected.map((container) => ({ toJSON: () => summary(ctx, container, lookups, sizesOf.get(container)) }));
 }
 
@@ -129,6 +137,7 @@ interface Lookups {
   readonly images: (nameOrId: string) => Image | undefined;
   readonly networks: (ref: string) => NetworkSpec | undefined;
   readonly links: ReadonlyMap<string, readonly string[]>;
+  readonly manifests: boolean;
 }
 
 /** `before` and `since` cut the list, which is newest first, at a container. */
@@ -182,6 +191,7 @@ function matches(
     pattern(filters, "name", record.name, `/${record.name}`) &&
     (filters.get("id") ?? [record.id]).some((id) => id !== "" && record.id.startsWith(id)) &&
     labels(filters, config.Labels) &&
+    labels(filters, record.hostConfig.Annotations, "annotation") &&
     exact(filters, "status", state.status) &&
     exact(filters, "health", container.health?.status ?? "none") &&
     (!filters.get("exited")?.length ||
@@ -241,6 +251,7 @@ function summary(ctx: EngineContext, container: Container, lookups: Lookups, siz
     Names: [`/${record.name}`, ...(lookups.links.get(record.id) ?? [])],
     Image: imageName(lookups, record),
     ImageID: record.imageId,
+    ...(lookups.manifests && { ImageManifestDescriptor: manifestDescriptor(lookups.images(record.imageId)) }),
     Command: [record.path, ...record.args.map((arg) => (/\s/.test(arg) ? `'${arg}'` : arg))].join(" "),
     Created: Math.floor(container.created / 1000),
     Ports: showsPorts(container) ? portList(exposedPorts(record.config), ctx.network.publishedPorts(record.id)) : [],

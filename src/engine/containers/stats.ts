@@ -1,15 +1,16 @@
 /** `docker stats` and `docker top`. */
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
-import { sleep } from "../../base/time/clock.ts";
 import { conflict, invalid, messageOf } from "../../base/errors.ts";
+import { readText } from "../../base/storage/file.ts";
+import { sleep } from "../../base/time/clock.ts";
 import type { ProcessStats } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
+import type { Container } from "../store/container.ts";
 import { NEVER } from "../time.ts";
 import type { Json } from "../types.ts";
-import type { Container } from "../store/container.ts";
+import { emitContainer } from "./event-attributes.ts";
 import { queryProcess, runtimeCall } from "./lifecycle/exit-race.ts";
-import { readText } from "../../base/storage/file.ts";
 
 const NS_PER_TICK = 1e7;
 
@@ -163,7 +164,9 @@ export async function top(
     const stderr = error instanceof Error && "stderr" in error ? String(error.stderr) : messageOf(error);
     throw invalid(`ps: ${stderr.trim().split("\n")[0] ?? ""}`);
   }
-  return parsePs(output, pids);
+  const table = parsePs(output, pids);
+  emitContainer(ctx, container, "top");
+  return table;
 }
 
 /** Keeps the lines of these processes; the last column may contain spaces. */

@@ -1,21 +1,21 @@
 /** The `docker image` commands, implemented on the runtime's image store. */
 import { invalid, notFound } from "../../base/errors.ts";
-import { safeRegExp } from "../../base/safe-regexp.ts";
-import { type Platform, parsePlatform } from "../../base/platform.ts";
 import { familiar, splitReference, withDefaultTag, withTag } from "../../base/image-reference.ts";
+import { type Platform, parsePlatform } from "../../base/platform.ts";
+import { safeRegExp } from "../../base/safe-regexp.ts";
 import type { Image, Progress, RemovedPart } from "../../runtime/types.ts";
-import type { Container } from "../store/container.ts";
+import { requirePlatform } from "../containers/config/platform.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { flag, knownFilters, labels, pruneLimit, withoutLabels } from "../filters.ts";
+import type { Container } from "../store/container.ts";
 import { parseRfc3339, parseTimestamp } from "../time.ts";
 import type { Filters, Images, Json } from "../types.ts";
 import { commit } from "./commit.ts";
 import { historyOf, sharedSizes } from "./history.ts";
-import { manifestsOf } from "./manifests.ts";
-import { requirePlatform } from "../containers/config/platform.ts";
-import { push } from "./push.ts";
+import { containersByImage, manifestsOf, withTotalSize } from "./manifests.ts";
 import { progressStream } from "./progress-stream.ts";
+import { push } from "./push.ts";
 
 const uses = ({ record }: Container, imageId: string): boolean =>
   record.imageId === imageId || record.mounts.some(({ image }) => image === imageId);
@@ -58,9 +58,8 @@ function emit(ctx: EngineContext, action: string, id: string, name: string, imag
 }
 
 /** An image's entry in a list. */
-export const listed = (image: Image): Json => ({
-  // As the API specifies, only `system df` computes Containers and SharedSize.
-  Containers: -1,
+export const listed = (image: Image, containers: ReadonlyMap<string, readonly string[]>): Json => ({
+  Containers: containers.get(image.id)?.length ?? 0,
   Created: Math.floor(created(image) / 1000),
   Id: image.id,
   Labels: image.config.Labels ?? null,
@@ -87,11 +86,12 @@ export function createImages(ctx: EngineContext, pinnedByServices: () => Promise
       }));
       const shared = sharedSize ? sharedSizes(all).shared : undefined;
       const manifestsIn = manifests ? manifestsOf(ctx) : undefined;
+      const containers = containersByImage(ctx);
       return await Promise.all(
         found.map(async (image) => ({
-          ...listed(image),
+          ...listed(image, containers),
           ...(shared && { SharedSize: shared.get(image.id) ?? 0 }),
-          ...(manifestsIn && { Manifests: await manifestsIn(image) }),
+          ...(manifestsIn && withTotalSize(await manifestsIn(image))),
         })),
       );
     },

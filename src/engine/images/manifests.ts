@@ -3,27 +3,36 @@ import type { Image, IndexMember } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import type { Json } from "../types.ts";
 
+/** The ids of the containers, by the id of their image. */
+export function containersByImage(ctx: EngineContext): Map<string, string[]> {
+  const groups = Map.groupBy(ctx.registry.all(), ({ record }) => record.imageId);
+  return new Map([...groups].map(([image, containers]) => [image, containers.map(({ id }) => id)]));
+}
+
+type ImagePlatform = Pick<Image, "architecture" | "os" | "variant">;
+const platformDocument = ({ architecture, os, variant }: ImagePlatform) => ({
+  architecture,
+  os,
+  ...(variant && { variant }),
+});
+
+export const manifestDescriptor = (image: Image | undefined): Json | undefined =>
+  image?.packed && { ...image.packed.manifest, platform: platformDocument(image) };
+
+type ManifestSummary = Json & { readonly Size: { readonly Content: number; readonly Total: number } };
+
 /** Indexes the containers once, for use with any number of images. */
-export function manifestsOf(ctx: EngineContext): (image: Image) => Promise<Json[]> {
-  const containers = new Map<string, string[]>();
-  for (const { id, record } of ctx.registry.all()) {
-    const those = containers.get(record.imageId);
-    if (those) those.push(id);
-    else containers.set(record.imageId, [id]);
-  }
-  const imageData = (
-    { architecture, os, variant }: Pick<Image, "architecture" | "os" | "variant">,
-    unpacked: number,
-    id: string | undefined,
-  ) => ({
+export function manifestsOf(ctx: EngineContext): (image: Image) => Promise<ManifestSummary[]> {
+  const containers = containersByImage(ctx);
+  const imageData = (platform: ImagePlatform, unpacked: number, id: string | undefined) => ({
     Kind: "image",
     ImageData: {
-      Platform: { architecture, os, ...(variant && { variant }) },
+      Platform: platformDocument(platform),
       Containers: (id === undefined ? undefined : containers.get(id)) ?? [],
       Size: { Unpacked: unpacked },
     },
   });
-  const other = ({ manifest, size, platform, about, used }: IndexMember): Json => ({
+  const other = ({ manifest, size, platform, about, used }: IndexMember): ManifestSummary => ({
     ...frame(manifest, size, used?.size ?? 0),
     ...(about === undefined
       ? imageData(platform, used?.size ?? 0, used?.id)
@@ -38,9 +47,15 @@ export function manifestsOf(ctx: EngineContext): (image: Image) => Promise<Json[
   };
 }
 
-const frame = (manifest: IndexMember["manifest"], content: number, unpacked: number): Json => ({
+const frame = (manifest: IndexMember["manifest"], content: number, unpacked: number): ManifestSummary => ({
   ID: manifest.digest,
   Descriptor: manifest,
   Available: content > 0,
   Size: { Content: content, Total: content + unpacked },
+});
+
+/** The fields of a list entry with manifests. Its size is their sum, which the CLI shows above them as the disk usage. */
+export const withTotalSize = (Manifests: readonly ManifestSummary[]): Json => ({
+  Manifests,
+  ...(Manifests.length > 0 && { Size: Manifests.reduce((sum, { Size }) => sum + Size.Total, 0) }),
 });

@@ -5,12 +5,12 @@
  */
 import { appendFile, mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
-import type { Clock } from "../../base/time/clock.ts";
+import { parseJsonIfValid } from "../../base/collections/object.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import type { EngineEvent, Events } from "../types.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { EventQuery, StoredEvent } from "../event-types.ts";
-import { parseJsonIfValid } from "../../base/collections/object.ts";
+import type { EngineEvent, Events } from "../types.ts";
 
 const DAYS = 7;
 const DAY_MS = 86_400_000;
@@ -61,7 +61,8 @@ function withLimitedLabels(event: EngineEvent): EngineEvent {
   if (event.type !== "container") return event;
   let room = MAX_LABEL_TEXT;
   const kept = Object.entries(event.attributes).filter(([key, value]) => {
-    if (key === "name" || key === "image" || (key === "exitCode" && event.action === "die")) return true;
+    if (key === "name" || key === "image" || (["exitCode", "restarting"].includes(key) && event.action === "die"))
+      return true;
     if (key.length + value.length > room) return false;
     room -= JSON.stringify([key, value]).length;
     return room >= 0;

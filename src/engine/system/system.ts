@@ -17,6 +17,7 @@ import type { EngineContext } from "../context.ts";
 import { genericResourcesDocument, type HostResource } from "../generic-resources.ts";
 import { sharedSizes } from "../images/history.ts";
 import { listed } from "../images/images.ts";
+import { containersByImage } from "../images/manifests.ts";
 import { logDrivers } from "../logs/drivers.ts";
 import { usersOfVolumes } from "../store/containers.ts";
 import { rfc3339Nano } from "../time.ts";
@@ -222,16 +223,12 @@ function fileSystemOf(dir: string): string {
 
 /** The total size of all images, and each image's shared size. */
 function imageUsage(ctx: EngineContext, images: readonly Image[]): Json {
-  const containers = new Map<string, number>();
-  for (const { record } of ctx.registry.all()) {
-    containers.set(record.imageId, (containers.get(record.imageId) ?? 0) + 1);
-  }
+  const containers = containersByImage(ctx);
   const { shared, total } = sharedSizes(images);
   return {
     LayersSize: total,
     Images: images.map((image) => ({
-      ...listed(image),
-      Containers: containers.get(image.id) ?? 0,
+      ...listed(image, containers),
       SharedSize: shared.get(image.id) ?? 0,
     })),
   };

@@ -7,7 +7,7 @@ export function verboseOf(participants: readonly Participant[]): VerboseService[
   const services = new Map<string, { vip: string; ports: Set<string>; tasks: VerboseService["tasks"] }>();
   for (const p of ownFirst(participants)) {
     const name = p.service?.name ?? "";
-    const entry = services.get(name) ?? { vip: p.service?.vip || "<nil>", ports: new Set(), tasks: [] };
+    const entry = services.get(name) ?? { vip: p.service?.vip ?? "", ports: new Set(), tasks: [] };
     services.set(name, entry);
     for (const port of p.service?.ingressPorts ?? []) {
       entry.ports.add(`Target: ${port.targetPort}, Publish: ${port.publishedPort}`);

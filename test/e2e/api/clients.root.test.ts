@@ -118,6 +118,7 @@ const newer = [
   /^\+ (\[\])?\.EnableIPv4$/,
   /^\+ (\.Containers)?\[\]\.Health$/,
   /^\+ \.os_type$/,
+  /^\+ \[\]\.ImageManifestDescriptor/,
   // The default bridge's gateway, which 20.10 reports only if it was configured.
   /^\+ \.IPAM\.Config\[\]\.Gateway$/,
 ];
@@ -230,7 +231,7 @@ test("responses have Docker's keys and types in each API version", async () => {
 });
 
 /** The oldest and the newest API version. `--long` adds two in between. */
-const newest = control ? "1.41" : "1.55";
+const newest = control ? "1.41" : "1.57";
 const versions = ["1.24", ...(isLong ? ["1.30", "1.40"] : []), newest];
 
 test("the Python SDK gets the same results with old and new API versions", async () => {
@@ -264,22 +265,22 @@ test("the Python SDK gets the same results with old and new API versions", async
       // Removed fields are still sent to API versions that had them.
       image: [
         "Config",
-        ...(version === "1.55" ? [] : ["Container"]),
+        ...(version === "1.57" ? [] : ["Container"]),
         "Id",
         "RootFS",
-        ...(version === "1.55" ? [] : ["VirtualSize"]),
+        ...(version === "1.57" ? [] : ["VirtualSize"]),
       ],
       df:
         version === "1.24"
           ? []
           : [
               "BuildCache",
-              ...(version === "1.55" ? [] : ["BuilderSize"]),
+              ...(version === "1.57" ? [] : ["BuilderSize"]),
               "Containers",
               "Images",
               "LayersSize",
               "Volumes",
-              ...(version === "1.55" ? ["BuildCacheUsage", "ContainerUsage", "ImageUsage", "VolumeUsage"] : []),
+              ...(version === "1.57" ? ["BuildCacheUsage", "ContainerUsage", "ImageUsage", "VolumeUsage"] : []),
             ].sort(),
     });
   }

@@ -122,6 +122,14 @@ test("a umask applies to the first process, to execs of any user, and to health 
   assert.equal(await host.docker("exec", "-u", "4321", "masked", "sh", "-c", "umask"), "0077");
 });
 
+test("top is reported as an event", async () => {
+  const id = await start("app");
+  await host.docker("top", "app");
+  const events = () =>
+    host.docker("events", "--since", "1", "--until", "0s", "-f", `container=${id}`, "-f", "event=top");
+  await eventually("the event is listed", async () => / container top /.test(await events()));
+});
+
 test("a VPN can create its own tun device", { skip: !existsSync("/dev/net/tun") }, async () => {
   await host.docker("run", "--rm", "alpine", "sh", "-c", "mknod /dev/tun c 10 200 && : <> /dev/tun");
 });

@@ -96,6 +96,28 @@ test("init passes resolved addresses, validated pools and a full spec to the nod
   assert.equal(swarm.Spec.Name, "default");
 });
 
+test("swap needs a memory limit, except in a service that already lacks one", async () => {
+  await using s = await withSwarm();
+  const spec = (Limits?: object) => ({
+    ...web,
+    TaskTemplate: { ...web.TaskTemplate, Resources: { SwapBytes: 1, Limits } },
+  });
+  const refused = await s.api("POST", "/services/create", spec());
+  assert.deepEqual(
+    [refused.status, refused.json],
+    [400, { message: "memory swap provided, but no memory-limit was set" }],
+  );
+  assert.equal((await s.api("POST", "/services/create", spec({ MemoryBytes: 2 ** 26 }))).status, 201);
+  const stored = () => s.swarm.control.services()[0] ?? assert.fail();
+  const update = () => s.api("POST", `/services/web/update?version=${stored().meta?.version?.index}`, spec());
+  assert.equal((await update()).status, 400);
+  const earlier = structuredClone(stored().spec);
+  assert.ok(earlier?.task?.resources);
+  earlier.task.resources.limits = undefined;
+  await s.swarm.control.updateService(stored().id, stored().meta?.version?.index ?? 0n, earlier, false);
+  assert.equal((await update()).status, 200);
+});
+
 test("init without an address uses the daemon's setting", async () => {
   await using fake = await startFake(undefined, "lo");
   await call(fake.path, "POST", "/swarm/init", { ListenAddr: "0.0.0.0:2377" });

@@ -1,5 +1,5 @@
 /**
- * Checks that every parameter and body field of Engine API 1.55 (`test/support/engine-api-1.55.json`, names only) is
+ * Checks that every parameter and body field of Engine API 1.57 (`test/support/engine-api-1.57.json`, names only) is
  * read by its route or refused by name. A parameter counts as read if its route accesses it, and a field if a value of
  * the wrong type causes an error. Exceptions are listed below with their reasons.
  */
@@ -14,7 +14,7 @@ import { createApi } from "../../../src/api/index.ts";
 import { conflict } from "../../../src/base/errors.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { execConfig } from "../../../src/engine/request-schemas.ts";
-import api from "../../support/engine-api-1.55.json" with { type: "json" };
+import api from "../../support/engine-api-1.57.json" with { type: "json" };
 import { HANG_TIMEOUT_MS } from "../../support/wait.ts";
 import { FakeSwarm } from "../api-swarm/fake.ts";
 import { oneInterface } from "../api-swarm/server.ts";
@@ -96,7 +96,7 @@ after(async () => {
 function call(method: string, path: string, body?: unknown): Promise<{ status: number; text: string }> {
   return new Promise((resolve) => {
     const headers = body === undefined ? {} : { "content-type": "application/json" };
-    const client = httpRequest({ socketPath, method, path: `/v1.55${path}`, headers });
+    const client = httpRequest({ socketPath, method, path: `/v1.57${path}`, headers });
     let text = "";
     const finish = (status: number) => {
       clearTimeout(timer);

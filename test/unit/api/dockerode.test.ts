@@ -122,7 +122,7 @@ test("volumes, networks, events, system", async () => {
     (await docker.listNetworks({ filters: { name: ["^bri"] } })).map((n) => n.Name),
     ["bridge"],
   );
-  assert.equal((await docker.version()).ApiVersion, "1.55");
+  assert.equal((await docker.version()).ApiVersion, "1.57");
   assert.equal((await docker.info()).Swarm.LocalNodeState, "inactive");
   await assert.rejects(docker.listServices(), { statusCode: 503 });
   assert.equal((await docker.df()).Images.length, 1);

@@ -299,7 +299,7 @@ function build(route: ApiRoute, dice: Dice, ids: readonly string[]): Sent {
     headers["x-registry-auth"] = dice.of(["", "e30=", "!!", Buffer.from('{"username":5}').toString("base64")]);
   if (/attach$|start$/.test(route.pattern) && dice.chance(0.5))
     Object.assign(headers, { connection: "Upgrade", upgrade: "tcp" });
-  const version = dice.chance(0.5) ? dice.of(["/v1.24", "/v1.41", "/v1.55", "/v9.9", "/v1.1"]) : "";
+  const version = dice.chance(0.5) ? dice.of(["/v1.24", "/v1.41", "/v1.57", "/v9.9", "/v1.1"]) : "";
   const search = query.size ? `?${query}` : "";
   return { method: route.method, path: encodeURI(`${version}${path}`).replace(/%25/g, "%") + search, headers, body };
 }

@@ -14,11 +14,11 @@ import { parseFilters } from "../../../src/api/http/request.ts";
 import { Router, route } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
 import { stdcopyFrame } from "../../../src/api/http/stdcopy.ts";
-import { createUnframer } from "../../support/unframer.ts";
 import { conflict } from "../../../src/base/errors.ts";
 import { int, list, optional, str, struct } from "../../../src/base/go-json.ts";
 import { GrpcError, status as grpcStatus } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
+import { createUnframer } from "../../support/unframer.ts";
 import { consistently, eventually, hold } from "../../support/wait.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-api-"));
@@ -160,12 +160,12 @@ test("a socket that a running daemon listens on is refused", async () => {
 test("the version prefix is optional, and unsupported versions get Docker's message", async () => {
   assert.equal((await call("GET", "/_ping")).status, 200);
   const ok = await call("GET", "/v1.24/_ping");
-  assert.equal(ok.headers["api-version"], "1.55");
+  assert.equal(ok.headers["api-version"], "1.57");
   assert.equal(ok.headers.ostype, "linux");
   const old = await call("GET", "/v1.12/_ping");
   assert.equal(old.status, 400);
   assert.match(old.body, /client version 1\.12 is too old\. Minimum supported API version is 1\.24/);
-  assert.match((await call("GET", "/v1.99/_ping")).body, /too new\. Maximum supported API version is 1\.55/);
+  assert.match((await call("GET", "/v1.99/_ping")).body, /too new\. Maximum supported API version is 1\.57/);
 });
 
 test("the request line and headers may be as long as Docker accepts", async () => {

@@ -1,4 +1,4 @@
-/** What API 1.52 to 1.55 add and remove, and that older and unversioned requests keep what they had. */
+/** What API 1.52 to 1.57 add and remove, and that older and unversioned requests keep what they had. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
@@ -18,7 +18,7 @@ import { fakeBuilder, fakeBuildkit, request, type TestHost, testHost } from "../
 let host: TestHost;
 let server: Server;
 const old = ["/v1.24", "/v1.51", ""];
-const current = ["/v1.52", "/v1.53", "/v1.54", "/v1.55"];
+const current = ["/v1.52", "/v1.53", "/v1.54", "/v1.55", "/v1.56", "/v1.57"];
 
 before(async () => {
   host = await testHost();
@@ -67,7 +67,7 @@ test("inspect loses its deprecated fields only for clients that name 1.52 or lat
     assert.deepEqual(deprecated, Array(4).fill(old.includes(version)), version);
     assert.deepEqual([Object.keys(NetworkSettings.Networks), image.Config.Labels], [["bridge"], { from: "image" }]);
   }
-  assert.equal((await call("/v1.56/version")).status, 400);
+  assert.equal((await call("/v1.58/version")).status, 400);
 });
 
 test("events: legacy fields and content types", async () => {
@@ -88,6 +88,39 @@ test("events: legacy fields and content types", async () => {
     ["application/json-seq", "\x1e", "}\n"],
   );
   assert.equal((await events("/v1.52", "application/json-seq;q=0, application/x-ndjson")).type, "application/x-ndjson");
+});
+
+test("containers are filtered by annotation, and images count their containers from 1.51 on", async () => {
+  const { Id } = await host.engine.containers.create(request({ host: { Annotations: { tier: "db" } } }));
+  const matching = async (value: string) =>
+    (await get(`/v1.56/containers/json?all=1&filters={"annotation":["${value}"]}`)).map(
+      (found: { Id: string }) => found.Id,
+    );
+  assert.deepEqual(await Promise.all(["tier", "tier=db", "tier=web", "other"].map(matching)), [[Id], [Id], [], []]);
+  const counted = async (version: string) => (await get(`${version}/images/json`))[0].Containers;
+  assert.deepEqual([await counted("/v1.51"), await counted("/v1.50")], [3, -1]);
+  await host.engine.containers.remove(Id, { force: true, volumes: false, link: false });
+});
+
+test("a die event announces a restart, by the policy or on request, and no stop", async () => {
+  const { containers } = host.engine;
+  const { Id } = await containers.create(request({ host: { RestartPolicy: { Name: "always" } } }));
+  await containers.start(Id);
+  await containers.restart(Id, {});
+  await containers.stop(Id, {});
+  await containers.start(Id);
+  const { exit } = containers.wait(Id, "next-exit", AbortSignal.any([]));
+  host.runtime.processes.get(Id)?.end(1);
+  await exit;
+  await containers.remove(Id, { force: true, volumes: false, link: false });
+  host.clock.advance(2000);
+  const until = Math.floor(host.clock.now() / 1000);
+  const { body } = await call(`/events?since=1&until=${until}&filters={"event":["die"],"container":["${Id}"]}`);
+  const announced = body
+    .trim()
+    .split("\n")
+    .map((line) => JSON.parse(line).Actor.Attributes.restarting);
+  assert.deepEqual(announced, ["true", undefined, "true"]);
 });
 
 test("system df has totals by type from 1.52 on, and their items with verbose", async () => {

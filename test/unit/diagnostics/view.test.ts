@@ -26,8 +26,8 @@ test("clients get the Docker release of this API version, and Skein's own versio
     Components: { Name: string; Version: string }[];
   };
   const info = await host.engine.system.info();
-  assert.deepEqual([version.Version, info.ServerVersion], ["29.7.2", "29.7.2"]);
+  assert.deepEqual([version.Version, info.ServerVersion], ["29.10.2", "29.10.2"]);
   assert.equal(version.Platform.Name, `Skein ${VERSION}`);
   const components = Object.fromEntries(version.Components.map(({ Name, Version }) => [Name, Version]));
-  assert.deepEqual([components.Engine, components.Skein], ["29.7.2", VERSION]);
+  assert.deepEqual([components.Engine, components.Skein], ["29.10.2", VERSION]);
 });

@@ -405,7 +405,7 @@ export async function testHost(options: object = {}, parent = tmpdir()): Promise
       log: nullLogger,
       clock,
       hostname: "host-1",
-      api: { max: "1.55", min: "1.24", release: "29.7.2" },
+      api: { max: "1.57", min: "1.24", release: "29.10.2" },
     });
   const engine = await make();
   const host: TestHost = {

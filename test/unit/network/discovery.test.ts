@@ -6,9 +6,9 @@ import { servicesOf } from "../../../src/network/datapath/services.ts";
 import {
   decodeEndpoint,
   decodePeer,
+  ENDPOINT_TABLE,
   encodeEndpoint,
   encodePeer,
-  ENDPOINT_TABLE,
   type Participant,
   PEER_TABLE,
 } from "../../../src/network/discovery/records.ts";
@@ -130,6 +130,7 @@ test("services: one entry per service and set of ports, in a stable order", () =
     ],
   );
   assert.deepEqual(servicesOf([...list].reverse()), services);
+  assert.equal(verboseOf([{ ...participant(3), service: undefined }])[0]?.vip, "", "CLI 29 parses it as an address");
   assert.deepEqual(verboseOf([participant(3)])[0]?.tasks, [
     { name: "web.3", endpointId: "e3", endpointIp: "10.0.1.3", hostIp: "192.0.2.1" },
   ]);

@@ -266,9 +266,11 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
   const unmounted = unmountVolumes(ctx, container);
   container.runs.emit("end");
   if (status.oomKilled && !run.oomKills) emitContainer(ctx, container, "oom");
+  const willRestart = delay !== undefined || (container.restarts > 0 && !ctx.ending.signal.aborted);
   emitContainer(ctx, container, "die", {
     exitCode: String(status.exitCode),
     execDuration: String(Math.max(0, Math.floor(ran / 1000))),
+    ...(willRestart && { restarting: "true" }),
   });
   emitVolumeEvents(ctx, container, "unmount");
   const last = delay === undefined && container.restarts === 0;
