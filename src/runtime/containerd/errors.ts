@@ -58,7 +58,11 @@ export function translate(error: unknown, what?: string): unknown {
 export function translateStart(error: unknown, command: string): unknown {
   const code = grpcCodeOf(error);
   if (code === undefined) return error;
-  const message = toRuncError(grpcMessageOf(error), command);
+  // The CLI exits with 126 only for "permission denied", so Docker adds that to runc's error for a directory.
+  const message = toRuncError(grpcMessageOf(error), command).replace(
+    /exec: ".*": is a directory/,
+    "$&: permission denied",
+  );
   const lower = message.toLowerCase();
   // containerd's Go client appends the name of the status code, so Docker's messages include it.
   const text = code === status.UNKNOWN && !lower.endsWith(": unknown") ? `${message}: unknown` : message;

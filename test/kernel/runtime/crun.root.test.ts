@@ -56,7 +56,7 @@ for (const name of ["crun", "runc"]) {
     for (const [command, words] of [
       ["nosuch", /exec: "nosuch": executable file not found in \$PATH: unknown$/],
       ["/bin/nosuch", /exec: "\/bin\/nosuch": stat \/bin\/nosuch: no such file or directory: unknown$/],
-      ["/etc", /exec: "\/etc": (permission denied|is a directory): unknown$/],
+      ["/etc", /exec: "\/etc": (is a directory: )?permission denied: unknown$/],
       ["/etc/passwd", /exec: "\/etc\/passwd": permission denied: unknown$/],
     ] as const) {
       await assert.rejects(runtime.start(b.spec(`x${command.length}`, [command])), { code: "invalid", message: words });
