@@ -6,7 +6,6 @@ import type { NetworkSpec } from "../../network/types.ts";
 import type { Image } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import { exact, flag, knownFilters, labels, pattern } from "../filters.ts";
-import { manifestDescriptor } from "../images/manifests.ts";
 import type { Container } from "../store/container.ts";
 import type { ContainerRecord } from "../store/container-record.ts";
 import { humanDuration, parseRfc3339 } from "../time.ts";
@@ -290,4 +289,10 @@ function imageName({ images }: Lookups, { config, imageId, task }: ContainerReco
   } catch {
     return imageId;
   }
+}
+
+function manifestDescriptor(image: Image | undefined): Json | undefined {
+  if (!image?.packed) return undefined;
+  const { architecture, os, variant } = image;
+  return { ...image.packed.manifest, platform: { architecture, os, ...(variant && { variant }) } };
 }

@@ -16,9 +16,6 @@ const platformDocument = ({ architecture, os, variant }: ImagePlatform) => ({
   ...(variant && { variant }),
 });
 
-export const manifestDescriptor = (image: Image | undefined): Json | undefined =>
-  image?.packed && { ...image.packed.manifest, platform: platformDocument(image) };
-
 type ManifestSummary = Json & { readonly Size: { readonly Content: number; readonly Total: number } };
 
 /** Indexes the containers once, for use with any number of images. */
