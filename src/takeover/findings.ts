@@ -1,4 +1,5 @@
 /** Finds the obstacles among a host's containers, networks and volumes. Skein's own validators decide. */
+import { compareVersions } from "../base/process/programs.ts";
 import type { DaemonConfig } from "../daemon/settings.ts";
 import { validateConfig } from "../engine/containers/config/validate.ts";
 import { checkSettings } from "../engine/containers/lifecycle/create.ts";
@@ -15,11 +16,11 @@ import {
   type HostEngineInfo,
   type InspectedContainer,
   type Inventory,
+  inspectedName,
   isStandardRuntime,
   lacksIpv4,
-  inspectedName,
-  workloadLabel,
   serviceOf,
+  workloadLabel,
 } from "./inventory.ts";
 import { confirm, refuse, rejection, warn } from "./swarm/findings.ts";
 import type { TakeoverFinding } from "./swarm/types.ts";
@@ -99,6 +100,7 @@ const mountFeatures = [
   { since: 28, what: "an image mount", isUsed: (mount: MountOf) => mount.Type === "image" },
 ];
 const IPV6_ONLY_SINCE = 28;
+const UMASK_SINCE = "29.8";
 type MountOf = InspectedContainer["HostConfig"]["Mounts"][number];
 
 /** What stands in the way of moving Skein's objects to this Docker. */
@@ -119,6 +121,9 @@ export function returnFindings({ containers, networks }: Inventory, docker: Host
           "make that its first network",
         ),
       ),
+    ...(container.HostConfig.Umask !== undefined && compareVersions(version, UMASK_SINCE) < 0
+      ? [confirm(workloadLabel(container), `Docker ${version} would ignore its umask`, "set it in its command")]
+      : []),
     ...[container.HostConfig.Runtime]
       .filter((name) => !isStandardRuntime(name) && !(name in docker.Runtimes))
       .map((name) =>

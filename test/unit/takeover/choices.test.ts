@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { notFound } from "../../../src/base/errors.ts";
 import { readSettings } from "../../../src/daemon/settings.ts";
 import { abandonedTasks } from "../../../src/takeover/abandoned-tasks.ts";
-import { snapshotDifferences, hostSnapshot } from "../../../src/takeover/comparison.ts";
+import { hostSnapshot, snapshotDifferences } from "../../../src/takeover/comparison.ts";
 import { EngineClient } from "../../../src/takeover/engines/client.ts";
 import { returnFindings } from "../../../src/takeover/findings.ts";
 import { hostConfigOf } from "../../../src/takeover/host/container-record.ts";
@@ -17,8 +17,8 @@ import {
   engineInfo,
   inspectedContainer,
   inspectedNetwork,
-  workloadLabel,
   takeInventory,
+  workloadLabel,
 } from "../../../src/takeover/inventory.ts";
 
 const container = (more: object) => inspectedContainer({ Id: "id", Name: "/web", ...more }, "");
@@ -155,4 +155,14 @@ test("the comparison reports a lost link, unless its target has been removed", (
   assert.deepEqual(snapshotDifferences(snapshot(["/d:/web/cache", "/db:/web/sql"]), snapshot([])), [
     'container web: HostConfig.Links[0] was "db:sql", and is unset',
   ]);
+});
+
+test("the way back needs consent for a umask if Docker is too old for it", () => {
+  const verdicts = (ServerVersion: string) => {
+    const info = engineInfo({ ServerVersion, Driver: "overlay2" }, "");
+    const containers = [container({ HostConfig: { Umask: 0 } })];
+    const inventory = { info, containers, tasks: [], others: [], networks: [], volumes: [] };
+    return returnFindings(inventory, info).map(({ verdict }) => verdict);
+  };
+  assert.deepEqual([verdicts("29.7.2"), verdicts("29.10.2")], [["confirm"], []]);
 });
