@@ -72,9 +72,15 @@ interface Survey {
   readonly findings: readonly TakeoverFinding[];
 }
 
+/** API 1.52 has replaced `LayersSize` with `ImageUsage`. */
+const diskUsage = struct({ ImageUsage: struct({ TotalSize: int }), LayersSize: int });
+
 const imagesAt = async (client: EngineClient): Promise<Pick<Survey, "images" | "storedSize">> => ({
   images: await listImages(client),
-  storedSize: async () => (await client.get("/system/df?type=image", struct({ LayersSize: int }))).LayersSize,
+  async storedSize() {
+    const { ImageUsage, LayersSize } = await client.get("/system/df?type=image", diskUsage);
+    return ImageUsage.TotalSize || LayersSize;
+  },
 });
 
 async function reportOf(survey: Survey): Promise<Omit<TakeoverReport, "settings">> {
