@@ -26,7 +26,9 @@ for (const variant of dockerVariants.toReversed()) {
     /** Leaves an image that only its digest names, and no registry. */
     async function pullByDigest(name: string): Promise<string> {
       const { host: spec, state } = hostOf(lab.lab, "host");
-      await using registry = await startRegistry({ scratch: spec.runDir, state }, name === "old" ? 5000 : 5001);
+      await using registry = await startRegistry({ scratch: spec.runDir, state }, name === "old" ? 5000 : 5001, {
+        address: spec.address,
+      });
       const repository = `${registry.address}/${name}`;
       await host.docker(`run --name source ${BOX}`, `echo ${name} >/which`);
       await host.docker(`commit source ${repository}`);

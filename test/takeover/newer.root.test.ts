@@ -13,6 +13,8 @@ import { convert, takeover } from "../support/takeover.ts";
 import { eventually } from "../support/wait.ts";
 
 const [own, foreign] = process.arch === "arm64" ? ["arm64", "amd64"] : ["amd64", "arm64"];
+/** Docker 29.10 allows plain HTTP only to the lab's subnet, not to loopback. */
+const REGISTRY = "10.171.12.11:5000";
 const compose5 = programsWithCompose5();
 const composes = Object.entries({ two: bundledDir(), ...(compose5 && { five: compose5 }) });
 
@@ -61,14 +63,14 @@ for (const variant of dockerVariants.slice(1).toReversed()) {
       containers = await composeUp("shop");
 
       const { host: spec, state } = hostOf(lab.lab, "host");
-      await using _registry = await startRegistry({ scratch: spec.runDir, state }, 5000);
-      await host.docker("tag committed localhost:5000/pushed");
-      await host.docker("push localhost:5000/pushed");
+      await using _registry = await startRegistry({ scratch: spec.runDir, state }, 5000, { address: spec.address });
+      await host.docker(`tag committed ${REGISTRY}/pushed`);
+      await host.docker(`push ${REGISTRY}/pushed`);
       if (hasPlatforms) {
         const build = `${docker} build -f platforms --platform linux/${own},linux/${foreign}`;
-        await sh(`${build} --label pulled=1 -t localhost:5000/partial .; ${docker} push localhost:5000/partial`);
-        await sh(`${docker} rmi localhost:5000/partial; ${docker} builder prune -af`);
-        await host.docker(`pull --platform linux/${foreign} localhost:5000/partial`);
+        await sh(`${build} --label pulled=1 -t ${REGISTRY}/partial .; ${docker} push ${REGISTRY}/partial`);
+        await sh(`${docker} rmi ${REGISTRY}/partial; ${docker} builder prune -af`);
+        await host.docker(`pull --platform linux/${foreign} ${REGISTRY}/partial`);
         await sh(`${build} -t both .`);
         await host.docker(`create --name other --platform linux/${foreign} both`);
       }
@@ -92,7 +94,7 @@ for (const variant of dockerVariants.slice(1).toReversed()) {
       const architectureOf = (image: string) => host.docker(`image inspect -f {{.Architecture}} ${image}`);
       assert.equal(await architectureOf("foreign"), foreign);
       if (!hasPlatforms) return;
-      assert.equal(await architectureOf("localhost:5000/partial"), foreign);
+      assert.equal(await architectureOf(`${REGISTRY}/partial`), foreign);
       assert.equal(await architectureOf("both"), own);
       assert.equal(await architectureOf(await host.docker("inspect -f {{.Image}} other")), foreign);
     });
@@ -121,7 +123,7 @@ for (const variant of dockerVariants.slice(1).toReversed()) {
         assert.match((await create(image)).stderr, /needs no registry/);
         await eventually(`${image} runs`, async () => (await lab.ok("worker", "ps", "-qf", `name=${image}`)) !== "");
       }
-      const pushed = await create("pushed", "localhost:5000/pushed");
+      const pushed = await create("pushed", `${REGISTRY}/pushed`);
       assert.equal(pushed.code, 0);
       assert.doesNotMatch(pushed.stderr, /needs no registry/);
     });
