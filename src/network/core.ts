@@ -251,7 +251,9 @@ export class Core {
   async verifyLargeTablesOf(key: NamespaceKey): Promise<void> {
     const open = this.namespaces.find(key);
     const isLarge = open && [...open.loaded.values()].some(({ table }) => table.body.length > BIG_TABLE);
-    if (isLarge) await verifyLargeTables(open);
+    if (!isLarge) return;
+    open.aboutToChange();
+    await verifyLargeTables(open);
   }
 
   /**

@@ -97,8 +97,9 @@ export class OpenNamespace implements Disposable {
     this.checkpointed = undefined;
     for (const [id, table] of this.loaded) {
       table.suspect = true;
-      // A table without a fingerprint cannot be verified, so it must be reloaded.
-      if (!table.fingerprint) this.loaded.delete(id);
+      // Without a fingerprint only a table's size can be verified. That is enough for the host, whose firewall changes
+      // with every ban, but not against a container.
+      if (!table.fingerprint && this.key !== "host") this.loaded.delete(id);
     }
   }
 

@@ -18,7 +18,9 @@ export function loadTable(open: Holder, { table, had }: Extract<RepairStep, { do
   // Fingerprint the host's tables immediately. Large tables and other namespaces wait for the next resync.
   const worth = open.key === "host" && table.body.length <= (changed ? SMALL_TABLE : BIG_TABLE);
   const listed = worth ? fingerprint(open.nft.list(`table ${id}`), table) : undefined;
-  open.loaded.set(id, { table, fingerprint: listed, looks: 0, suspect: false });
+  // An update in place does not undo what another program may have done to the table.
+  const suspect = open.key === "host" && changed && !worth && open.loaded.get(id)?.suspect === true;
+  open.loaded.set(id, { table, fingerprint: listed, looks: 0, suspect });
 }
 
 /** The body length up to which listing a table costs no more than changing it. */

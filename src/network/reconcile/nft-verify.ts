@@ -3,10 +3,13 @@
  * is listed. Large tables are listed only during resyncs, on the thread pool, after an external change or once in
  * several passes. Listing the table for a thousand services takes half a second, which must not happen every time
  * another program updates its own set.
+ *
+ * If another program changes nftables before a table's first listing, there is nothing to compare that listing with.
+ * The table then counts as unmodified if each of its chains and sets has the planned size.
  */
 import { createHash } from "node:crypto";
 import type { Nft } from "../../kernel/types.ts";
-import type { PlannedTable } from "../plan/nft-table.ts";
+import type { PlannedTable, TablePart } from "../plan/nft-table.ts";
 import type { LoadedTable } from "./nft-checkpoint.ts";
 
 /** The body length from which a table counts as large. */
@@ -26,26 +29,71 @@ interface Held<K extends keyof Nft> {
  * Returns the text that a table was loaded from, or undefined if the table was modified. Large tables are left to
  * `verifyLargeTables`. A table that was intact at the same `KernelWatch.stamp` is not listed again.
  */
-export function intact({ loaded, nft }: Held<"list">, id: string, stamp: number): string | undefined {
+export function intact({ loaded, nft }: Held<"list" | "rules">, id: string, stamp: number): string | undefined {
   const table = loaded.get(id);
-  if (!table || table.table.body.length > BIG_TABLE) return table?.table.body;
-  table.suspect = false;
-  if (table.wholeAt !== stamp && !isAsLoaded(table, fingerprint(nft.list(`table ${id}`), table.table)))
-    return undefined;
+  if (!table || table.wholeAt === stamp) return wholeBody(table);
+  const isUnproven = lacksBaseline(table);
+  if (isUnproven && !hasPlannedRules(nft, table.table)) return undefined;
+  if (table.table.body.length <= BIG_TABLE) {
+    const listing = nft.list(`table ${id}`);
+    if (isUnproven && !hasPlannedElements(table.table, setSizesOfJson(listing))) return undefined;
+    if (!isAsLoaded(table, fingerprint(listing, table.table))) return undefined;
+  }
   table.wholeAt = stamp;
-  return table.table.body;
+  return wholeBody(table);
+}
+
+function wholeBody(table: LoadedTable | undefined): string | undefined {
+  if (table && table.table.body.length <= BIG_TABLE) table.suspect = false;
+  return table?.table.body;
 }
 
 /** Verifies the large tables that are due. A modified table is forgotten, which causes a reload. */
-export async function verifyLargeTables({ loaded, nft }: Held<"textAsync">): Promise<void> {
+export async function verifyLargeTables({ loaded, nft }: Held<"textAsync" | "rules">): Promise<void> {
   for (const [id, table] of [...loaded]) {
     if (table.table.body.length <= BIG_TABLE || !(table.looks++ % BIG_TABLE_PASSES === 1 || table.suspect)) continue;
-    table.suspect = false;
-    const now = digest(withoutVolatile((await nft.textAsync(`table ${id}`)) ?? ""));
-    // The table may have been reloaded in the meantime.
-    if (!isAsLoaded(table, now) && loaded.get(id) === table) loaded.delete(id);
+    const wasUnproven = lacksBaseline(table);
+    // A change during the listing sets the flag again. Without a fingerprint it stays, for the table's next version.
+    table.suspect = wasUnproven;
+    const text = (await nft.textAsync(`table ${id}`)) ?? "";
+    // The table may have been reloaded or updated in the meantime.
+    if (loaded.get(id) !== table) continue;
+    const hasPlannedSizes = () =>
+      hasPlannedRules(nft, table.table) && hasPlannedElements(table.table, setSizesOfText(text));
+    const isUnproven = lacksBaseline(table);
+    if (wasUnproven) table.suspect = false;
+    if ((isUnproven && !hasPlannedSizes()) || !isAsLoaded(table, digest(withoutVolatile(text)))) loaded.delete(id);
   }
 }
+
+const lacksBaseline = ({ suspect, fingerprint }: LoadedTable): boolean => suspect && fingerprint === undefined;
+
+const isDynamic = ({ head }: TablePart): boolean => head.some((line) => /^flags .*(?:dynamic|timeout)/.test(line));
+
+function hasPlannedRules(nft: Pick<Nft, "rules">, table: PlannedTable): boolean {
+  const rules = Map.groupBy(nft.rules(table), ({ chain }) => chain);
+  const planned = table.parts.filter(({ kind, members }) => kind === "chain" && members.length > 0);
+  return (
+    rules.size === planned.length && planned.every(({ name, members }) => rules.get(name)?.length === members.length)
+  );
+}
+
+const hasPlannedElements = ({ parts }: PlannedTable, sizes: ReadonlyMap<string, number>): boolean =>
+  parts
+    .filter((part) => (part.kind === "set" || part.kind === "map") && !isDynamic(part))
+    .every(({ name, members }) => sizes.get(name) === members.length);
+
+function setSizesOfJson(listing: readonly unknown[] = []): Map<string, number> {
+  const items = listing as readonly Partial<Record<"set" | "map", { name: string; elem?: unknown[] }>>[];
+  return new Map(items.flatMap(({ set, map }) => set ?? map ?? []).map(({ name, elem = [] }) => [name, elem.length]));
+}
+
+const setSizesOfText = (listing: string): Map<string, number> =>
+  new Map(
+    listing
+      .matchAll(/^\t(?:set|map) (\S+) ([\s\S]*?)^\t\}$/gm)
+      .map(([, name = "", body = ""]) => [name, /^\t\telements = ([^}]*)/m.exec(body)?.[1]?.split(",").length ?? 0]),
+  );
 
 function isAsLoaded(table: LoadedTable, now: string): boolean {
   table.fingerprint ??= now;
@@ -63,7 +111,7 @@ const withoutVolatile = (text: string): string =>
 /** Returns a digest of a listing without its volatile parts: handles, counters and elements of dynamic sets. */
 export function fingerprint(listing: unknown, { parts }: PlannedTable): string {
   // The plan says which sets are dynamic, because nft 1.0.6 omits that flag from its JSON.
-  const dynamic = parts.filter(({ head }) => head.some((line) => /^flags .*(?:dynamic|timeout)/.test(line)));
+  const dynamic = parts.filter(isDynamic);
   const text = JSON.stringify(listing, function (key, value) {
     if (key === "handle" || key === "packets" || key === "bytes" || key === "expires") return undefined;
     if (key === "elem" && dynamic.some(({ name }) => name === this.name)) return undefined;

@@ -126,8 +126,9 @@ export class Reconciler {
     }
     if (!open.surveyed) recall(open, desired.tables);
     const brokenPairs = this.#brokenPairs(open.key);
-    // Earlier changes to an overlay either appear in the dump or invalidate the FDB cache.
-    if (open.key.startsWith("overlay/")) open.aboutToChange();
+    // Earlier changes to an overlay either appear in the dump or invalidate the FDB cache. Those to the host's tables
+    // must be known before a first listing is taken for correct.
+    if (open.key.startsWith("overlay/") || (open.key === "host" && depth === "deep")) open.aboutToChange();
     const entries = depth === "quick" ? open.entries && entriesChange(open.entries, desired) : undefined;
     const actual = snapshot(open, desired, { depth, brokenPairs, entries: entries?.listed });
     if (actual.forwarding) open.forwardAccepts = desired.forwardAccepts;

@@ -9,13 +9,13 @@ const ID = "ip skein-t";
 /** A namespace with one table; `content` is what the kernel would list. */
 function namespace(size: number) {
   const table = tableOf("ip", "skein-t", [chain("c", ["x".repeat(size)])]);
-  const state = { content: "as loaded", listings: 0, stamp: 1 };
+  const state = { content: "as loaded", listings: 0, stamp: 1, rules: [{ chain: "c", handle: 1, comment: "" }] };
   const loaded = new Map<string, LoadedTable>([[ID, { table, fingerprint: undefined, looks: 0, suspect: false }]]);
   const list = () => {
     state.listings++;
     return [state.content];
   };
-  const open = { loaded, nft: { list, textAsync: async () => list().join("") } };
+  const open = { loaded, nft: { list, rules: () => state.rules, textAsync: async () => list().join("") } };
   const check = () => intact(open, ID, state.stamp) === table.body;
   const pass = async () => {
     await verifyLargeTables(open);
@@ -83,4 +83,16 @@ test("dynamic set elements do not count as a change to a large table, but other 
   state.content = table("192.0.2.1 expires 1s", "192.0.2.8");
   touch();
   assert.ok(!(await pass()));
+});
+
+test("after an external change that precedes its first listing, a table is kept only if it has the planned rules", async () => {
+  for (const size of [100, 60_000]) {
+    const whole = namespace(size);
+    whole.touch();
+    assert.ok(whole.check() && (await whole.pass()));
+    const flushed = namespace(size);
+    flushed.state.rules = [];
+    flushed.touch();
+    assert.ok(!flushed.check());
+  }
 });
