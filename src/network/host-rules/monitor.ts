@@ -66,6 +66,7 @@ export class HostRulesMonitor {
   read(): Promise<boolean> {
     return this.#reads.run(async () => {
       const { generation, foreignChanges } = this.#core.namespaces.host;
+      if (foreignChanges !== this.#last.foreignChanges) this.#reader.noteChange();
       this.#last = { at: this.#core.clock.steady(), generation, foreignChanges };
       try {
         const rules = await this.#reader.read();

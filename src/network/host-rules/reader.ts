@@ -11,7 +11,7 @@ import { RULE_MARK } from "../plan/types.ts";
 import { inputIpsets, inputOfIptables } from "./input/from-iptables.ts";
 import { inputOfNft } from "./input/from-nft.ts";
 import type { InputTable } from "./input/types.ts";
-import { parseFilter } from "./iptables-rules.ts";
+import type { FilterTable } from "./iptables-rules.ts";
 import { parseWithJump } from "./mesh-path.ts";
 import { containerBridge } from "./matches.ts";
 import { forwardRulesIn, parseChains } from "./nft-rules.ts";
@@ -27,6 +27,8 @@ const FIREWALLD = "inet firewalld";
  * for this multiple of the time that it took.
  */
 const REUSE_FACTOR = 30;
+/** The factor after another program has changed the firewall, which may have been a ban. */
+const REUSE_FACTOR_AFTER_CHANGE = 8;
 /** The length from which a listing with elements counts as large. */
 const LARGE_LISTING = 100_000;
 /** A new ban in a large set waits at most this long for the next listing, however slow a busy host makes that. */
@@ -50,7 +52,9 @@ interface ChainItem {
 
 interface ReusedListing {
   readonly text: Promise<string | undefined>;
-  readonly until: number;
+  until: number;
+  /** The earlier end of its reuse after `noteChange`. */
+  readonly untilChanged: number;
   /** The table's chains and rules. A listing is reused only while they stay, so that only its sets can be outdated. */
   readonly outline: string;
 }
@@ -73,6 +77,8 @@ export const filtersInput = (nft: Nft, { hook, type, policy, family, table, name
  * has none, which saves running a program to list it.
  */
 function hasForeignRules(nft: Nft, table: TableName): boolean {
+  // Spares listing thousands of bans.
+  if (table.name === "filter" && table.family !== "inet" && nft.rules(table, "INPUT").length > 0) return true;
   const chains = nft.rules(table).flatMap(({ chain, comment }) => (comment === RULE_MARK ? [] : chain));
   const ours =
     `${table.family} ${table.name}` === OPERATOR_TABLE
@@ -106,12 +112,19 @@ export class HostRulesReader {
   readonly #listings = new Map<string, ReusedListing>();
   /** The input rules of the last result, by table, with the text from which they were parsed. */
   #input = new Map<string, { readonly source: string; readonly table: InputTable }>();
+  /** The iptables tables of the last result, by their text. */
+  #parsedFilters = new Map<string, FilterTable>();
   /** Whether the last result includes an earlier listing or a failure. */
   isStale = false;
 
   constructor(nft: Nft, clock: Clock) {
     this.#nft = nft;
     this.#clock = clock;
+  }
+
+  /** Call when another program has changed the firewall. */
+  noteChange(): void {
+    for (const listing of this.#listings.values()) listing.until = Math.min(listing.until, listing.untilChanged);
   }
 
   async read(): Promise<HostRules> {
@@ -132,6 +145,14 @@ export class HostRulesReader {
       const known = this.#input.get(name);
       input.set(name, known?.source === source ? known : { source, table: parse() });
     };
+    const parsedFilters = new Map<string, FilterTable>();
+    const parsed = (saved: string) => {
+      // Comments have the time, and the lines of chains have counters.
+      const rules = saved.replace(/^#.*|\[\d+:\d+\]$/gm, "");
+      const filter = parsedFilters.get(rules) ?? this.#parsedFilters.get(rules) ?? parseWithJump(rules);
+      parsedFilters.set(rules, filter);
+      return { filter, rules };
+    };
     const failures = new Map<string, string>();
     const attempt = (table: string, listing: Promise<string | undefined>) =>
       listing.catch((error) => void failures.set(table, messageOf(error)));
@@ -142,7 +163,7 @@ export class HostRulesReader {
       const dropsInput = chains.some(({ id, hook, policy }) => id === table && hook === "input" && policy === "drop");
       const isUsed = dropsInput || hasForeignRules(this.#nft, { family, name: "filter" });
       const saved = isUsed ? await attempt(table, saveNftFilter(family)) : undefined;
-      for (const text of [saved, usedLegacyFilter(family)]) if (text) filters.push({ family, ...parseWithJump(text) });
+      for (const text of [saved, usedLegacyFilter(family)]) if (text) filters.push({ family, ...parsed(text).filter });
       // iptables does not show a table to which nft has added rules or base chains.
       const hasOtherHook = chains.some(({ id, name, hook }) => id === table && hook && name !== hook.toUpperCase());
       const isComplete = saved?.includes("*filter") && !hasOtherHook;
@@ -153,10 +174,9 @@ export class HostRulesReader {
       const variants = { [table]: isComplete && saved, [`${family}tables-legacy filter`]: saveLegacyFilter(family) };
       for (const [name, text] of Object.entries(variants)) {
         if (!text) continue;
-        const filter = parseFilter(text);
-        const ipsets = await this.#ipsets(inputIpsets(filter));
-        // Comments have the time, and the lines of chains have counters.
-        const source = [text.replace(/^#.*|\[\d+:\d+\]$/gm, ""), ...ipsets.values()].join();
+        const { filter, rules } = parsed(text);
+        const ipsets = await this.#ipsets(rules.includes("--match-set") ? inputIpsets(filter) : []);
+        const source = [rules, ...ipsets.values()].join();
         addInput(name, source, () => inputOfIptables(name, family === "ip" ? 4 : 6, filter, ipsets));
       }
     }
@@ -185,6 +205,7 @@ export class HostRulesReader {
       if (known) input.set(table, known);
     }
     this.#input = input;
+    this.#parsedFilters = parsedFilters;
     const ipv6Tables = hasIpv4Rules ? [...inputTables].filter((table) => !table.startsWith("ip ")) : [];
     return {
       filters,
@@ -233,11 +254,14 @@ export class HostRulesReader {
     const text = list();
     const listing = await text.catch((error) => {
       if (/SIG(SEGV|ABRT)/.test(messageOf(error)))
-        this.#listings.set(name, { text, outline, until: began + CRASH_RETRY_MS });
+        this.#listings.set(name, { text, outline, until: began + CRASH_RETRY_MS, untilChanged: Infinity });
       throw error;
     });
-    const reuseMs = Math.min(REUSE_FACTOR * (this.#clock.steady() - began), maxReuseMs(listing ?? ""));
-    if (reuseMs > 0) this.#listings.set(name, { text, outline, until: began + reuseMs });
+    const tookMs = this.#clock.steady() - began;
+    const reuseMs = Math.min(REUSE_FACTOR * tookMs, maxReuseMs(listing ?? ""));
+    // A listing without elements cannot miss a ban.
+    const untilChanged = maxReuseMs === reuseWithElements ? began + REUSE_FACTOR_AFTER_CHANGE * tookMs : Infinity;
+    if (reuseMs > 0) this.#listings.set(name, { text, outline, until: began + reuseMs, untilChanged });
     return listing;
   }
 }

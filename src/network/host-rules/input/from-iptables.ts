@@ -1,7 +1,7 @@
 /** Translates iptables' INPUT chain, and the chains that it reaches, into the syntax of nftables. Pure. */
-import { containsSubnet, type Family, formatSubnet, type Subnet } from "../../../base/net/address.ts";
+import type { Family } from "../../../base/net/address.ts";
 import type { FilterTable, IptablesRule, RuleMatch } from "../iptables-rules.ts";
-import { parseSubnetOrIp } from "../matches.ts";
+import { addressSet, withFoldedLists } from "./address-lists.ts";
 import { type InputRule, type InputSet, type InputTable, meterSet } from "./types.ts";
 
 interface Translating {
@@ -14,7 +14,7 @@ interface Translating {
 function inputRules({ chains }: FilterTable): IptablesRule[] {
   const reached = new Set(["INPUT"]);
   for (const name of reached) for (const { target } of chains.get(name) ?? []) reached.add(target);
-  return [...reached].flatMap((name) => chains.get(name) ?? []);
+  return ([] as IptablesRule[]).concat(...[...reached].map((name) => chains.get(name) ?? []));
 }
 
 /** The names of the ipsets in which the input rules look up packets. */
@@ -102,28 +102,18 @@ function translateOption({ module, option, value, isNegated }: RuleMatch, contex
   return undefined;
 }
 
-/** Drops the subnets that another one covers, because an nftables set refuses overlaps. */
-function disjoint(members: readonly string[]): string[] {
-  const subnets = members.flatMap((member) => parseSubnetOrIp(member) ?? []);
-  subnets.sort((a, b) => (a.base === b.base ? a.prefix - b.prefix : a.base < b.base ? -1 : 1));
-  const kept: Subnet[] = [];
-  for (const subnet of subnets) {
-    const last = kept.at(-1);
-    if (!last || !containsSubnet(last, subnet)) kept.push(subnet);
-  }
-  return kept.map(formatSubnet);
-}
-
 function ipsetLookup(value: string, not: string, { ip, sets, ipsets }: Translating): string | undefined {
   const [name = "", direction = ""] = value.split(" ");
   const saved = ipsets.get(name) ?? "";
   const kind = /^create \S+ (?:hash|bitmap):(ip|net|port) (?!.*netmask)/.exec(saved)?.[1];
   if (!kind || / nomatch\b/.test(saved)) return undefined;
-  const members = saved.match(/(?<=^add \S+ )\S+/gm) ?? [];
-  const type = ip === "ip" ? "type ipv4_addr" : "type ipv6_addr";
-  const head = kind === "port" ? ["type inet_service"] : [type, "flags interval"];
-  if (!sets.has(name))
-    sets.set(name, { head, elements: kind === "port" ? members : disjoint(members), isVolatile: true });
+  if (!sets.has(name)) {
+    // The order of a listing changes when the ipset is resized.
+    const members = Array.from(saved.matchAll(/^add \S+ (\S+)/gm), ([, member = ""]) => member).sort();
+    const set =
+      kind === "port" ? { head: ["type inet_service"], elements: members } : addressSet(ip, members, kind === "net");
+    sets.set(name, { ...set, isVolatile: true });
+  }
   const end = direction.startsWith("src") ? "s" : "d";
   return `${kind === "port" ? `th ${end}port` : `${ip} ${end}addr`} ${not}@${name}`;
 }
@@ -229,11 +219,11 @@ export function inputOfIptables(
 ): InputTable {
   const context: Translating = { ip: family === 4 ? "ip" : "ip6", sets: new Map(), ipsets };
   const rules = inputRules(table).flatMap((rule) => translateRule(rule, table, context) ?? []);
-  return {
+  return withFoldedLists({
     name,
     families: [family],
     hooks: [{ chain: "INPUT", dropsByPolicy: table.policies.get("INPUT") === "DROP" }],
     chains: Map.groupBy(rules, ({ chain }) => chain),
     sets: context.sets,
-  };
+  });
 }

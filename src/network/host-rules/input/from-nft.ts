@@ -1,16 +1,19 @@
 /** Extracts the input rules from the listing of an nftables table. Pure. */
 import { parseChains } from "../nft-rules.ts";
+import { withFoldedLists } from "./address-lists.ts";
 import { type InputRule, type InputSet, type InputTable, meterSet } from "./types.ts";
 
 const QUOTED = '"[^"]*"';
 const itemsOf = (list: string): string[] =>
-  list.match(new RegExp(`(?:${QUOTED}|[^,"])+`, "g"))?.map((item) => item.trim()) ?? [];
+  list.match(new RegExp(`(?:${QUOTED}|[^,"]+)+`, "g"))?.map((item) => item.trim()) ?? [];
 
 /** Removes an element's own state and options. Keeps the value of a map's element. */
 const bareElement = (element: string): string =>
-  element
-    .replace(/ comment "[^"]*"/, "")
-    .replace(/ (counter|timeout|expires|limit|ct count|quota|last)\b.*?(?= : |$)/, "");
+  !element.includes(" ")
+    ? element
+    : element
+        .replace(/ comment "[^"]*"/, "")
+        .replace(/ (counter|timeout|expires|limit|ct count|quota|last)\b.*?(?= : |$)/, "");
 
 /** Interfaces are matched by name, because nft cannot load the index of one that is missing. */
 const byInterfaceName = (text: string): string =>
@@ -133,7 +136,7 @@ export function inputOfNft(name: string, listing: string): InputTable {
     rules.filter(({ verdict }) => verdict === "mark"),
   );
   const usedSets = new Set(used.flatMap(([, rules]) => rules).flatMap(({ match }) => match.match(/(?<=@)\S+/g) ?? []));
-  return {
+  return withFoldedLists({
     name,
     families: name.startsWith("ip ") ? [4] : name.startsWith("ip6 ") ? [6] : [4, 6],
     hooks: [
@@ -142,5 +145,5 @@ export function inputOfNft(name: string, listing: string): InputTable {
     ],
     chains: new Map([...used, [LATE_MARKS, lateMarks]]),
     sets: new Map([...sets].filter(([set]) => usedSets.has(set))),
-  };
+  });
 }
