@@ -366,7 +366,15 @@ export interface AddressesChange extends InTable {
   readonly came: readonly AddressElement[];
 }
 
-export type TableChange = AddressesChange | RandomDnat;
+/** A change to an interval set of addresses. Each range has its first address, and the one after its last. */
+export interface IntervalsChange {
+  readonly intervalsOf: TableName;
+  readonly set: string;
+  readonly gone: readonly (readonly [start: string, end: string])[];
+  readonly came: readonly (readonly [start: string, end: string])[];
+}
+
+export type TableChange = AddressesChange | IntervalsChange | RandomDnat;
 
 /** An nftables chain that DNATs each new connection to a random one of these addresses, which are of one family. */
 export interface RandomDnat extends InTable {

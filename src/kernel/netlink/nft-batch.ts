@@ -5,7 +5,7 @@
  */
 import { memoize } from "../../base/collections/memo.ts";
 import { toBytes } from "../sockets/inet.ts";
-import type { AddressElement, AddressesChange, TableChange } from "../types.ts";
+import type { AddressElement, AddressesChange, IntervalsChange, TableChange } from "../types.ts";
 import { randomDnatRequests } from "./nft-dnat.ts";
 import { batchBounds, elementRequests, type RawElement } from "./nft-messages.ts";
 import type { NetlinkRequest, NetlinkSocket } from "./socket.ts";
@@ -17,7 +17,10 @@ export function changeTables(socket: NetlinkSocket, changes: readonly TableChang
 
 /** Memoized, because every container of a network gets the same changes. */
 const requestsOf = memoize((changes: readonly TableChange[]) =>
-  changes.flatMap((change) => ("chain" in change ? randomDnatRequests(change) : addressRequests(change))),
+  changes.flatMap((change) => {
+    if ("intervalsOf" in change) return intervalRequests(change);
+    return "chain" in change ? randomDnatRequests(change) : addressRequests(change);
+  }),
 );
 
 const rawOf = ({ key, value }: AddressElement): RawElement => ({
@@ -27,3 +30,11 @@ const rawOf = ({ key, value }: AddressElement): RawElement => ({
 
 const addressRequests = (change: AddressesChange): NetlinkRequest[] =>
   elementRequests(change, change.set, change.gone.map(rawOf), change.came.map(rawOf));
+
+const boundsOf = ([start, end]: IntervalsChange["came"][number]): RawElement[] => [
+  { key: toBytes(start), value: undefined },
+  { key: toBytes(end), value: undefined, isEnd: true },
+];
+
+const intervalRequests = ({ intervalsOf, set, gone, came }: IntervalsChange): NetlinkRequest[] =>
+  elementRequests(intervalsOf, set, gone.flatMap(boundsOf), came.flatMap(boundsOf));

@@ -12,7 +12,8 @@ const DELETE_SET_ELEMENTS = (NFTABLES << 8) | 14;
 const TABLE = 1;
 export const LIST_ELEMENT = 1;
 export const DATA_VALUE = 1;
-const elements = { set: 2, list: 3, key: 1, data: 2 } as const;
+const elements = { set: 2, list: 3, key: 1, data: 2, flags: 3 } as const;
+const INTERVAL_END = Buffer.from([0, 0, 0, 1]);
 /** Keeps the element list of a message within the 64 KiB limit of an attribute. */
 const MAX_ELEMENTS = 1_000;
 
@@ -37,6 +38,8 @@ export interface RawElement {
   readonly key: Buffer;
   /** Only map elements have a value. */
   readonly value: Buffer | undefined;
+  /** The key ends the interval that the previous element has begun. */
+  readonly isEnd?: boolean;
 }
 
 /**
@@ -53,9 +56,10 @@ export function elementRequests(
     Array.from({ length: Math.ceil(all.length / MAX_ELEMENTS) }, (_, part) => {
       const builder = messageAbout(place).text(elements.set, set);
       builder.nest(elements.list, (list) => {
-        for (const { key, value } of all.slice(part * MAX_ELEMENTS, (part + 1) * MAX_ELEMENTS)) {
+        for (const { key, value, isEnd } of all.slice(part * MAX_ELEMENTS, (part + 1) * MAX_ELEMENTS)) {
           list.nest(LIST_ELEMENT, (element) => {
             element.nest(elements.key, (data) => void data.attr(DATA_VALUE, key));
+            if (isEnd) element.attr(elements.flags, INTERVAL_END);
             if (value && type === NEW_SET_ELEMENTS)
               element.nest(elements.data, (data) => void data.attr(DATA_VALUE, value));
           });

@@ -17,7 +17,19 @@ export interface IptablesRule {
   readonly matches: readonly RuleMatch[];
   readonly target: string;
   readonly isGoto: boolean;
+  /** If it is the first of a long run of bans, it stands for them all, and these are their addresses. */
+  readonly banned?: readonly string[];
 }
+
+/** A shorter list of rules about single clients stays as it is, so that a message can quote the very rule. */
+export const MIN_LISTED_CLIENTS = 32;
+
+const CLIENT = String.raw`(?:[\d.]+\/32|[\da-f]*:[\da-f:]+\/128)`;
+/** A line, or a run of lines that each deny one address and have no other condition. Parsing each would stall the daemon. */
+const lineOrBans = new RegExp(
+  String.raw`^((-A \S+ -s )${CLIENT}( -j (?:DROP|REJECT(?: --reject-with \S+)?)))$(?:\n\2${CLIENT}\3$){${MIN_LISTED_CLIENTS - 1},}|^.+`,
+  "gm",
+);
 
 export interface FilterTable {
   readonly chains: ReadonlyMap<string, readonly IptablesRule[]>;
@@ -27,14 +39,16 @@ export interface FilterTable {
 export function parseFilter(saved: string): FilterTable {
   const chains = new Map<string, IptablesRule[]>();
   const policies = new Map<string, string>();
-  for (const text of /^\*filter\n(.*?)^COMMIT$/ms.exec(saved)?.[1]?.split("\n") ?? []) {
+  for (const [lines, firstBan] of /^\*filter\n(.*?)^COMMIT$/ms.exec(saved)?.[1]?.matchAll(lineOrBans) ?? []) {
+    const text = firstBan ?? lines;
+    const banned = firstBan && lines.match(/(?<= -s )[^/]+/g);
     const [first = "", second = "", ...words] = text.match(/"(?:\\.|[^"\\])*"|\S+/g) ?? [];
     if (first.startsWith(":")) {
       chains.set(first.slice(1), []);
       policies.set(first.slice(1), second);
     }
     const rules = first === "-A" ? chains.get(second) : undefined;
-    rules?.push({ text, chain: second, index: rules.length, ...parseRule(words) });
+    rules?.push({ text, chain: second, index: rules.length, ...parseRule(words), ...(banned && { banned }) });
   }
   return { chains, policies };
 }

@@ -5,6 +5,7 @@
  */
 import { commonEnd, commonStart, sameList } from "../../base/collections/list.ts";
 import { memoize } from "../../base/collections/memo.ts";
+import { formatIp, lastOf, parseCidr, parseIp } from "../../base/net/address.ts";
 import type { AddressElement, TableChange } from "../../kernel/types.ts";
 import { type PlannedTable, type TablePart, type TableStep, tableId, tableOf, tablePartText } from "./nft-table.ts";
 
@@ -56,7 +57,8 @@ function work(from: PlannedTable, to: PlannedTable): TableStep | undefined {
     else if (editOf({ was, part }) || (was !== part && !sameList(was.members, part.members)))
       changed.push({ was, part });
   }
-  const direct = added.length === 0 && gone.size === 0 ? changesOf(to, changed) : undefined;
+  const direct =
+    added.length === 0 && gone.size === 0 ? (changesOf(to, changed) ?? intervalChangesOf(to, changed)) : undefined;
   return direct ?? scriptOf(tableId(to), added, changed, [...gone.values()]);
 }
 
@@ -72,6 +74,34 @@ function changesOf({ family, name }: PlannedTable, changed: readonly Changed[]):
   });
   // A DNAT chain and its map are one change.
   return [...new Map(changes).values()];
+}
+
+/** The size from which an interval set is changed directly. For a script, libnftables reads all of its intervals. */
+const MANY_INTERVALS = 1_000;
+
+/** Like `changesOf`, if only large interval sets of addresses have changed, such as a blocklist. */
+function intervalChangesOf({ family, name }: PlannedTable, changed: readonly Changed[]): TableChange[] | undefined {
+  const changes: TableChange[] = [];
+  for (const { was, part } of changed) {
+    const isOfIntervals = /^(type ipv[46]_addr|typeof ip6? [sd]addr),flags interval$/.test(part.head.join());
+    if (!isOfIntervals || was.members.length < MANY_INTERVALS) return undefined;
+    const elements = difference(was.members, part.members);
+    const gone = elements.gone.map(intervalOf).filter((interval) => interval !== undefined);
+    const came = elements.added.map(intervalOf).filter((interval) => interval !== undefined);
+    if (gone.length + came.length < elements.gone.length + elements.added.length) return undefined;
+    if (gone.length + came.length > 0) changes.push({ intervalsOf: { family, name }, set: part.name, gone, came });
+  }
+  return changes.length > 0 ? changes : undefined;
+}
+
+/** Parses an address, a subnet or a range. Returns undefined if it includes the highest address, and so has no end. */
+function intervalOf(element: string): [start: string, end: string] | undefined {
+  const subnet = element.includes("/") ? parseCidr(element)?.subnet : undefined;
+  const [from = "", to = from] = element.split("-");
+  const first = subnet ? { family: subnet.family, value: subnet.base } : parseIp(from);
+  const last = subnet ? lastOf(subnet) : parseIp(to)?.value;
+  if (!first || last === undefined || (last + 1n) >> (first.family === 4 ? 32n : 128n)) return undefined;
+  return [formatIp(first), formatIp({ ...first, value: last + 1n })];
 }
 
 /** Builds the nft script for a change. It adds referenced objects before their users, and deletes them afterwards. */

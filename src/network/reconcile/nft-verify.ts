@@ -62,6 +62,8 @@ export async function verifyLargeTables({ loaded, nft }: Held<"textAsync" | "rul
       hasPlannedRules(nft, table.table) && hasPlannedElements(table.table, setSizesOfText(text));
     const isUnproven = lacksBaseline(table);
     if (wasUnproven) table.suspect = false;
+    // This listing stands for the first one that is due.
+    table.looks = Math.max(table.looks, 2);
     if ((isUnproven && !hasPlannedSizes()) || !isAsLoaded(table, digest(withoutVolatile(text)))) loaded.delete(id);
   }
 }

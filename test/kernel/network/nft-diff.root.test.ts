@@ -7,6 +7,7 @@ import type { Nft } from "../../../src/kernel/types.ts";
 import type { VipService } from "../../../src/network/balancer/types.ts";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
 import { withUniqueIds } from "../../../src/network/datapath/vips.ts";
+import { diffNftTables } from "../../../src/network/plan/nft-diff.ts";
 import {
   baseChain,
   chain,
@@ -187,4 +188,25 @@ test("a temporary copy covers the replacement of a host table; external changes 
   assert.match(JSON.stringify(contentOf(nft, of(1))), /accept\W+null/);
   loadTable({ ...host, key: "sandbox/x" }, { do: "load table", table: of(2), had: undefined });
   assert.deepEqual(seen, [["skein-t"]], "a container's table is replaced directly");
+});
+
+test("a blocklist of intervals is changed without a script, to what nft would have loaded", () => {
+  for (const family of [4, 6]) {
+    const at = (block: number, n: number) =>
+      family === 4 ? `10.${block >> 8}.${block & 255}.${n}` : `fd00::${(block + 1).toString(16)}:${n.toString(16)}`;
+    const bits = family === 4 ? 32 : 128;
+    const fixed = Array.from({ length: 1_000 }, (_, n) => at(n + 1, 7));
+    // Neighbouring blocks of four addresses, so that intervals touch and replace each other.
+    const shapes = (n: number) => [[], [at(0, n)], [`${at(0, n)}/${bits - 2}`], [`${at(0, n + 1)}-${at(0, n + 3)}`]];
+    const next = () => {
+      const changing = [0, 4, 8, 12].flatMap((n) => shapes(n)[pick(4)] ?? []);
+      return tableOf("inet", "skein-t", [intervalSet("banned", `ipv${family}_addr`, [...changing, ...fixed])]);
+    };
+    walk(100, next, (nft, from, table) => {
+      const step = diffNftTables(from, table);
+      if (step === "") return;
+      assert.ok(typeof step === "object");
+      nft.change(step);
+    });
+  }
 });

@@ -51,3 +51,18 @@ test("the rules of nftables are folded too", () => {
   const listing = `table inet t {\n\tchain INPUT {\n\t\ttype filter hook input priority 0; policy accept;\n${rules}\t}\n}\n`;
   assert.deepEqual(shown(inputOfNft("inet t", listing)), ["tcp dport 80 ip6 saddr <40> drop"]);
 });
+
+test("a run of 100,000 bans is parsed as one rule, and loses no address", () => {
+  const bans = Array.from({ length: 100_000 }, (_, n) => `10.${n >> 16}.${(n >> 8) & 255}.${n & 255}`);
+  const lines = bans.map((address) => `-A INPUT -s ${address}/32 -j REJECT\n`).join("");
+  const table = parseFilter(
+    `*filter\n:INPUT ACCEPT\n${lines}-A INPUT -s 10.9.9.9/32 -j REJECT --reject-with tcp-reset\nCOMMIT\n`,
+  );
+  assert.equal(table.chains.get("INPUT")?.length, 2);
+  assert.deepEqual(
+    [...inputOfIptables("ip filter", 4, table).sets.values()].map(({ elements }) => elements),
+    [bans],
+  );
+  const subnets = many((n) => `-A INPUT -s 2001:${n + 1}::/32 -j DROP\n`).join("");
+  assert.equal(parseFilter(`*filter\n:INPUT ACCEPT\n${subnets}COMMIT\n`).chains.get("INPUT")?.length, 40);
+});

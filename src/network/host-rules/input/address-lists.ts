@@ -3,12 +3,12 @@
  * changes one element of the copy, and a packet needs one lookup. Pure.
  */
 import { hash } from "node:crypto";
+import { pushAll } from "../../../base/collections/list.ts";
 import { containsSubnet, formatSubnet, type Subnet } from "../../../base/net/address.ts";
+import { MIN_LISTED_CLIENTS } from "../iptables-rules.ts";
 import { parseSubnetOrIp } from "../matches.ts";
 import type { InputRule, InputSet, InputTable } from "./types.ts";
 
-/** A shorter list stays as it is, so that a trace can quote the very rule. */
-const MIN_FOLDED = 32;
 const clientCondition = /^(|.*? )(ip6?) saddr ([\da-f.:]+)(\/[1-9]\d*)?( (?![.&/|]).*|)$/;
 const foldableVerdicts = new Set(["accept", "drop", "reject", "return"]);
 /** A rule with a state of its own cannot share it with others, and a concatenation needs its whole key. */
@@ -58,7 +58,7 @@ function addToList(lists: Map<string, AddressList>, rule: InputRule): boolean {
     lists.set(key, list);
   }
   list.rules.push(rule);
-  list.addresses.push(hasSubnets ? address + prefix : address);
+  pushAll(list.addresses, rule.banned ?? [hasSubnets ? address + prefix : address]);
   return true;
 }
 
@@ -71,13 +71,13 @@ function foldedChain(rules: readonly InputRule[], addSet: (key: string, set: Inp
     for (const [key, list] of [...lists].sort(([a], [b]) => (a < b ? -1 : 1))) {
       const { before, ip, after, hasSubnets, addresses } = list;
       const [first] = list.rules;
-      if (!first || list.rules.length < MIN_FOLDED) {
+      if (!first || addresses.length < MIN_LISTED_CLIENTS) {
         folded.push(...list.rules);
         continue;
       }
       const name = addSet(`${first.chain} ${key}`, { ...addressSet(ip, addresses, hasSubnets), isVolatile: false });
       const text = first.text.replace(new RegExp(`(?<= )${RegExp.escape(addresses[0] ?? "")}\\S*`), "ADDRESS");
-      folded.push({ ...first, match: `${before}${ip} saddr @${name}${after}`, text });
+      folded.push({ ...first, match: `${before}${ip} saddr @${name}${after}`, text, banned: undefined });
     }
     lists.clear();
   }
@@ -104,8 +104,10 @@ export function withFoldedLists(table: InputTable): InputTable {
     sets.set(name, set);
     return name;
   }
+  const isLong = (rules: readonly InputRule[]) =>
+    rules.length >= MIN_LISTED_CLIENTS || rules.some(({ banned }) => banned);
   const chains = [...table.chains].map(
-    ([name, rules]) => [name, rules.length < MIN_FOLDED ? rules : foldedChain(rules, addSet)] as const,
+    ([name, rules]) => [name, isLong(rules) ? foldedChain(rules, addSet) : rules] as const,
   );
   return { ...table, chains: new Map(chains), sets };
 }

@@ -14,7 +14,7 @@ interface Translating {
 function inputRules({ chains }: FilterTable): IptablesRule[] {
   const reached = new Set(["INPUT"]);
   for (const name of reached) for (const { target } of chains.get(name) ?? []) reached.add(target);
-  return ([] as IptablesRule[]).concat(...[...reached].map((name) => chains.get(name) ?? []));
+  return [...reached].flatMap((name) => chains.get(name) ?? []);
 }
 
 /** The names of the ipsets in which the input rules look up packets. */
@@ -208,6 +208,7 @@ function translateRule(rule: IptablesRule, { chains }: FilterTable, context: Tra
     isPartial: isHandedOver || conditions.includes(undefined),
     chain,
     text: rule.text.slice(`-A ${chain} `.length),
+    ...(rule.banned && { banned: rule.banned }),
   };
 }
 

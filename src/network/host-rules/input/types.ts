@@ -13,6 +13,8 @@ export interface InputRule {
   /** The chain that has the rule, and the rule as its own program prints it. */
   readonly chain: string;
   readonly text: string;
+  /** See `IptablesRule.banned`. It is gone once the lists are folded (`address-lists.ts`). */
+  readonly banned?: readonly string[] | undefined;
 }
 
 export interface InputSet {
