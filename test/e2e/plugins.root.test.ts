@@ -118,7 +118,11 @@ describe("managed rclone", () => {
   test("an empty volume gets the image's files at the first start", async () => {
     mkdirSync(join(remote, "etc"));
     await m.docker("volume create -d managed -o remote=/remote/etc etc");
-    await m.docker(`create --name first -v etc:/etc ${BOX} true`);
+    // Not at /etc, where runc would have to create mount points, which rclone refuses without a cache.
+    await m.docker(`run --name seed -w /seed ${BOX} cp /etc/passwd .`);
+    await m.docker("commit seed seeded");
+    await m.docker("rm seed");
+    await m.docker("create --name first -v etc:/seed seeded true");
     assert.deepEqual(readdirSync(join(remote, "etc")), []);
     await m.docker("start -a first");
     assert.match(read(remote, "etc/passwd"), /^root:/);
