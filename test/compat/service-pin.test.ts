@@ -2,9 +2,15 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { modelTask, pinnedBy } from "../../src/swarm/manager/deciding/data/pins/pinned.ts";
+import {
+  coveredStorage,
+  modelTask,
+  needsSingleWriter,
+  pinnedBy,
+} from "../../src/swarm/manager/deciding/data/pins/pinned.ts";
 import { pinRecordOf } from "../../src/swarm/manager/deciding/data/pins/records.ts";
-import { writeClaimsOf } from "../../src/swarm/manager/deciding/data/writers/programs.ts";
+import { listedPrograms } from "../../src/swarm/manager/deciding/data/pins/writer-lists.ts";
+import { programKey } from "../../src/swarm/manager/deciding/data/writers/servers.ts";
 import type { Reader } from "../../src/swarm/store/memory.ts";
 import { decodeObject } from "../../src/swarm/store/objects.ts";
 
@@ -42,6 +48,21 @@ test("a stored pin record has the ID of its volume, and still admits the stored 
   );
   assert.deepEqual(
     writers.map(({ serviceName, program, isSingle }) => [serviceName, program, isSingle]),
-    [["db", writeClaimsOf(modelTask(service))[0]?.program, true]],
+    [["db", listedPrograms(modelTask(service), service)[0]?.program, true]],
+  );
+});
+
+test("a stored database keeps its writer, its directory and its anonymous volume", () => {
+  const service = decodeObject("service", read("database-service-1.pb"), 1n);
+  const { pins } = decodeObject("pin", read("database-pin-record-1.pb"), 1n);
+  const covered = coveredStorage(modelTask(service), service).map(({ source }) => source);
+  assert.deepEqual([covered, needsSingleWriter(service)], [["a".repeat(64), "/srv/pg"], true]);
+  assert.deepEqual(
+    pins.map(({ isLocal, spreads, mounts }) => [
+      isLocal,
+      spreads,
+      mounts.map(({ target, server, isWriter, program }) => [target, server, isWriter, program]),
+    ]),
+    [[true, true, [["/pg", "PostgreSQL", true, programKey(modelTask(service))]]]],
   );
 });

@@ -21,7 +21,9 @@ export function describeChange({ kind, action, object }: StoreChange): string {
         `${pin.serviceName}.${pin.slot} ${pin.dataId.slice(0, 4)}/${pin.generation} ${pin.displaced ? "not " : ""}on ${pin.nodeId}`,
     );
     if (kind === "cluster") return `cluster: ${action} ${pins.join(", ")}`;
-    const writers = object.writers.map(({ serviceName, isSingle }) => `${serviceName}${isSingle ? " (single)" : ""}`);
+    const writers = object.pins.flatMap(({ serviceName, slot, mounts }) =>
+      mounts.flatMap(({ isWriter, server }) => (isWriter ? `${serviceName}.${slot} ${server}` : [])),
+    );
     return `pins of ${object.source}: ${action} ${pins.join(", ")}; writers ${writers.join(", ")}`;
   }
   const detail =

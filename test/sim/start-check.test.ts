@@ -9,7 +9,8 @@ import type { Definition } from "./scenario/workload.ts";
 import { DATABASE, DatabaseWorld, database, VOLUME } from "./volume-moves/database.ts";
 
 const SECOND = "app_b";
-const twin = { ...database, twin: true } as const;
+const server = { ...database, database: "own image" } as const;
+const twin = { ...server, twin: true } as const;
 /** Its volume is b_data, and it starts when a test scales it up. */
 const newcomer = { mount: "volume", replicas: 0 } as const;
 
@@ -39,7 +40,7 @@ function fill(world: DatabaseWorld, ...hosts: string[]): void {
 }
 
 const withSecond = (b: Definition, play: (world: DatabaseWorld) => Promise<void>) => () =>
-  DatabaseWorld.run(1, { a: database, b: { ...b, replicas: 0 } }, async (world) => {
+  DatabaseWorld.run(1, { a: b.twin ? server : database, b: { ...b, replicas: 0 } }, async (world) => {
     world.isScripted = false;
     await scale(world, b.replicas ?? 1);
     await play(world);
@@ -148,37 +149,17 @@ test(
   }),
 );
 
-const sharers: [string, Definition, RegExp][] = [
-  ["a near twin starts with a warning", { ...twin, release: 1 }, /^placed beside app_a\.1/],
-  ["a further replica starts with a warning", { ...database, replicas: 2 }, /placed beside app_b\.1/],
-  ["another program shares the volume without a warning", database, /^$/],
-];
-for (const [name, definition, text] of sharers) {
-  test(
-    name,
-    withSecond(definition, async (world) => {
-      await pass(world, 10);
-      assert.deepEqual(runningOn(world), Array(definition.replicas ?? 1).fill(world.pinnedTo));
-      assert.match(shown(world), text);
-      const inResponses = () => warnings(world).match(/app_b can start beside .* Two writers/g)?.length ?? 0;
-      const expected = text.test("") ? 0 : 1;
-      assert.equal(inResponses(), expected);
-      await world.perform({ do: "update --force", service: "b" });
-      assert.equal(inResponses(), expected, "an update that adds no writer is not warned again");
-    }),
-  );
-}
-
 for (const multipleWriters of [false, true]) {
-  test(`the response warns of a renamed and reconfigured service${multipleWriters ? ", unless that is declared safe" : ""}`, () =>
-    DatabaseWorld.run(1, { a: database }, async (world) => {
+  test(`the response says that a renamed and reconfigured database waits${multipleWriters ? ", unless that is declared safe" : ""}`, () =>
+    DatabaseWorld.run(1, { a: server }, async (world) => {
       world.isScripted = false;
+      await pass(world, 5);
       const { Spec } = await world.call("GET", `/services/${DATABASE}`);
       Spec.TaskTemplate.ContainerSpec.Env.push("TZ=UTC");
       if (multipleWriters) Spec.Labels["skein.placement.writers"] = "multiple";
       const { Warnings = [] } = await world.call("POST", "/services/create", { ...Spec, Name: SECOND });
       const warning = new RegExp(
-        `^service app_b can start beside app_a, which writes to volume ${VOLUME} with the same program`,
+        `^service app_b is waiting for service app_a, which writes to the database in volume ${VOLUME}`,
       );
       assert.match(Warnings.join("\n"), multipleWriters ? /^$/ : warning);
     }));
@@ -351,7 +332,7 @@ test("an empty mount point is neither moved nor backed up", () =>
   }));
 
 test("a twin waits while the host of a bind mount rejoins, and only a forced repin resets the record", () => {
-  const bound = { stay: true, mount: "directory", constraint: "node.hostname==w1" } as const;
+  const bound = { stay: true, mount: "directory", database: "own image", constraint: "node.hostname==w1" } as const;
   return DatabaseWorld.run(1, { a: database, b: bound }, async (world) => {
     const checkId = () => world.swarm.pins.find((pin) => pin.serviceName === SECOND)?.checkId;
     await pass(world);
@@ -372,7 +353,7 @@ test("a twin waits while the host of a bind mount rejoins, and only a forced rep
 });
 
 test("a renamed service takes over the pin of the command, and waits", () =>
-  DatabaseWorld.run(1, { a: database, b: { mount: "directory" } }, async (world) => {
+  DatabaseWorld.run(1, { a: database, b: { mount: "directory", database: "own image" } }, async (world) => {
     await world.perform({ do: "pin", service: "b" });
     await pass(world, 10);
     const home = runningOn(world);
@@ -384,7 +365,13 @@ test("a renamed service takes over the pin of the command, and waits", () =>
     assert.deepEqual(runningOn(world, "app_c"), home);
   }));
 
-const onDirectory = { stay: true, fromCompose: false, mount: "directory", constraint: "node.hostname==w1" } as const;
+const onDirectory = {
+  stay: true,
+  fromCompose: false,
+  mount: "directory",
+  database: "own image",
+  constraint: "node.hostname==w1",
+} as const;
 
 /** Creates a copy of the second service, whose bind mount has `prefix` before its path. */
 async function createCopy(world: DatabaseWorld, name: string, prefix: string, fields = {}): Promise<void> {
@@ -394,9 +381,15 @@ async function createCopy(world: DatabaseWorld, name: string, prefix: string, fi
   await world.call("POST", "/services/create", { ...Spec, Name: name });
 }
 
-async function reconfigure(world: DatabaseWorld, name: string, fields: object, seconds = 30): Promise<void> {
+async function reconfigure(
+  world: DatabaseWorld,
+  name: string,
+  fields: { Env?: string[]; [field: string]: unknown },
+  seconds = 30,
+): Promise<void> {
   const { Spec, Version } = await world.call("GET", `/services/${name}`);
-  Object.assign(Spec.TaskTemplate.ContainerSpec, fields);
+  const container = Spec.TaskTemplate.ContainerSpec;
+  Object.assign(container, fields, { Env: [...container.Env, ...(fields.Env ?? [])] });
   await world.call("POST", `/services/${name}/update?version=${Version.Index}`, Spec);
   await pass(world, seconds);
 }
@@ -409,7 +402,7 @@ async function reboot(world: DatabaseWorld, host = "w1"): Promise<void> {
 const runningTwins = (world: DatabaseWorld) => [SECOND, "app_c"].filter((name) => runningOn(world, name).length > 0);
 
 test("an update onto a twin's volume keeps the old task until the twin has stopped", () =>
-  DatabaseWorld.run(1, { a: database, b: { ...twin, mount: "volume" } }, async (world) => {
+  DatabaseWorld.run(1, { a: server, b: { ...twin, mount: "volume" } }, async (world) => {
     world.isScripted = false;
     await pass(world);
     const volumes = () => world.tasksOf(SECOND).filter(isUp).map(mountSourceOf);
@@ -424,33 +417,29 @@ test("an update onto a twin's volume keeps the old task until the twin has stopp
   }));
 
 test(
-  "twins that were once declared safe restart, update and scale in parallel",
+  "a twin that is no longer declared safe waits at its next start",
   withSecond(onDirectory, async (world) => {
     await createCopy(world, "app_c", "");
     await world.call("POST", "/skein/v1/services/app_c/pin?multipleWriters=1");
     await pass(world);
     await world.call("POST", "/skein/v1/services/app_c/pin");
-    await reboot(world);
+    await pass(world);
     assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
-    for (const replicas of [0, 1]) await scale(world, replicas);
-    for (const name of [SECOND, "app_c"]) await reconfigure(world, name, { Env: ["TZ=UTC"] });
-    assert.equal(world.swarm.running.filter(({ request }) => request.config.Env?.includes("TZ=UTC")).length, 2);
+    await reboot(world);
+    assert.deepEqual(runningTwins(world), [SECOND]);
   }),
 );
 
 test(
-  "a twin that is not pinned starts with warnings, and does not lock the pinned one out",
+  "a pinned twin waits for one that is not pinned",
   withSecond({ ...onDirectory, stay: false }, async (world) => {
     const { Spec } = await world.call("GET", `/services/${SECOND}`);
-    await scale(world, 0);
+    Spec.Labels["skein.placement.stay"] = "true";
     await world.call("POST", "/services/create", { ...Spec, Name: "app_c" });
-    await world.call("POST", "/skein/v1/services/app_c/pin");
     await pass(world);
-    await scale(world, 1);
-    assert.match(warnings(world), /app_b can start beside app_c/);
-    assert.match(shown(world), /^placed beside app_c\.1/);
-    await reboot(world);
-    assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
+    assert.match(shown(world, "app_c"), /^waiting for service app_b/);
+    await scale(world, 0);
+    assert.deepEqual(runningTwins(world), ["app_c"]);
   }),
 );
 
@@ -472,29 +461,24 @@ test(
 );
 
 test(
-  "a twin keeps waiting whatever the variables of either become, and starts once its command differs",
+  "a twin keeps waiting whatever its variables and its command become",
   withSecond(onDirectory, async (world) => {
     await createCopy(world, "app_c", "");
     await pass(world, 120);
     for (const name of [SECOND, "app_c"]) await reconfigure(world, name, { Env: [`ROLE=${name}`] });
     assert.deepEqual(runningTwins(world), [SECOND]);
     await reconfigure(world, "app_c", { Command: ["nice"] });
-    assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
+    assert.deepEqual(runningTwins(world), [SECOND]);
   }),
 );
 
 for (const remedy of ["rm", "multiple writers"]) {
   test(
-    `a twin behind a symbolic link waits through a reboot, until ${remedy}`,
+    `a twin behind a symbolic link waits until ${remedy}`,
     withSecond(onDirectory, async (world) => {
       await createCopy(world, "app_c", "/link");
       await pass(world);
-      inject(world.cluster, { fault: "power loss", host: "w1", seconds: 45 });
-      await pass(world, 90);
-      assert.match(
-        shown(world, "app_c"),
-        /^waiting for service app_b, which writes to bind mount .link\S+ through bind/,
-      );
+      assert.match(shown(world, "app_c"), /^waiting for app_b\.1, which runs PostgreSQL on bind mount .link/);
       assert.deepEqual([runningOn(world), runningOn(world, "app_c")], [["w1"], []]);
       if (remedy === "rm") await world.perform({ do: "remove", service: "b" });
       else await world.call("POST", "/skein/v1/services/app_c/pin?multipleWriters=1");
@@ -505,17 +489,12 @@ for (const remedy of ["rm", "multiple writers"]) {
 }
 
 test(
-  "one of two new twins starts, and a near twin behind a symbolic link gets a warning",
-  withSecond(onDirectory, async (world) => {
+  "one of two new twins starts, although one is behind a symbolic link",
+  withSecond({ ...onDirectory, database: "usual image" }, async (world) => {
     await createCopy(world, "app_c", "/other");
     await createCopy(world, "app_d", "/link/other");
-    await createCopy(world, "app_e", "/link", { Env: ["ROLE=other"] });
     await pass(world);
-    assert.deepEqual(
-      ["app_c", "app_d", "app_e"].map((name) => runningOn(world, name).length),
-      [1, 0, 1],
-    );
-    assert.match(shown(world, "app_e"), /^placed beside app_b\.1/);
+    assert.equal(["app_c", "app_d"].flatMap((name) => runningOn(world, name)).length, 1);
   }),
 );
 

@@ -258,12 +258,13 @@ export const labelTable = {
   "skein.placement.writers": {
     scopes: ["service"],
     value: ["single", "multiple"],
+    withoutLabel: "one writer where a known database server runs",
     change: "at once",
-    help: "Whether several tasks may safely write to a pinned volume at once. `skein service pin --multiple-writers` says so without a label.",
+    help: "Overrides what nodes see of a database in the service's pinned volumes. `skein service pin --multiple-writers` says `multiple` without a label.",
     page: "stateful.md",
     meanings: {
       single:
-        "If the service is pinned, it updates stop-first, and waits for another service that writes there with its program.",
+        "Its pinned volumes hold a database, such as SQLite, so a further replica or another service at the same path waits.",
       multiple:
         "Several tasks may write to its pinned volumes at once, also in a start-first update. New replicas share the first one's.",
     },
@@ -434,9 +435,9 @@ export const labelTable = {
     scopes: ["service"],
     value: "services",
     change: "at once",
-    help: "The services of the same file that share volumes with this one. They do not wait for each other. `skein deploy` sets it.",
+    help: "Ignored. `skein deploy` of 0.7 set it.",
     page: "reference/volumes.md",
-    meanings: { "*": "It may write to its volumes at the same time as {list}." },
+    meanings: { "*": "This label has no effect." },
   },
   "skein.volume.timeout": {
     scopes: ["service"],

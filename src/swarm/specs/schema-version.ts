@@ -6,7 +6,7 @@ import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../store/memory.ts";
 
 /** The names of `manager/deciding/migrations/list.ts`, in its order. The list imports the loops' code, so they cannot import it. */
-export const migrationNames = ["slot-records", "volumes"] as const;
+export const migrationNames = ["slot-records", "volumes", "databases"] as const;
 export type MigrationName = (typeof migrationNames)[number];
 
 export const SCHEMA_VERSION: number = migrationNames.length;

@@ -3,23 +3,17 @@
  * file does no I/O.
  */
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { labelValue } from "../../base/labels/values.ts";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
 
 export const AFTER_LABEL = "skein.after";
 
 export const stackOf = (spec: ServiceSpec | undefined): string => spec?.annotations?.labels[STACK_LABEL] ?? "";
 
 /** The full names of the services that `spec` starts after. */
-export const prerequisitesOf = (spec: ServiceSpec | undefined): string[] => servicesNamedBy(spec, AFTER_LABEL);
-
-/** The full names of the services in a label's list. */
-export function servicesNamedBy(
-  spec: ServiceSpec | undefined,
-  label: typeof AFTER_LABEL | "skein.volume.peers",
-): string[] {
+export function prerequisitesOf(spec: ServiceSpec | undefined): string[] {
   const own = stackOf(spec);
-  return (labelValue(spec?.annotations?.labels, label) ?? []).map(({ stack: named, name }) => {
+  return (labelValue(spec?.annotations?.labels, AFTER_LABEL) ?? []).map(({ stack: named, name }) => {
     const stack = named ?? (name.startsWith(`${own}_`) ? "" : own);
     return stack === "" ? name : `${stack}_${name}`;
   });

@@ -5,12 +5,13 @@
 import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { pinnedBy, stays, coveredStorage } from "../manager/deciding/data/pins/pinned.ts";
-import { lastServed } from "../manager/deciding/data/placement/predecessor.ts";
-import { nextTaskOf } from "../manager/deciding/orchestrator/tasks/task.ts";
-import { boundBy } from "../manager/deciding/data/pins/pins.ts";
-import { isDesiredRunning, isDrained, isGlobal, isLost, stateOf, byAge } from "../manager/common/tasks.ts";
+import { byAge, isDesiredRunning, isDrained, isGlobal, isJob, isLost, stateOf } from "../manager/common/tasks.ts";
 import { isHeldPin } from "../manager/deciding/data/moves/access-site.ts";
+import { coveredStorage, declaresDatabase, pinnedBy, stays } from "../manager/deciding/data/pins/pinned.ts";
+import { boundBy } from "../manager/deciding/data/pins/pins.ts";
+import { lastServed } from "../manager/deciding/data/placement/predecessor.ts";
+import { imageServer, mountOfPin, onlyShares, reportedServer } from "../manager/deciding/data/writers/servers.ts";
+import { nextTaskOf } from "../manager/deciding/orchestrator/tasks/task.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../status/names.ts";
 import { taskError } from "../status/service-status.ts";
 import type { ControlApi } from "../types.ts";
@@ -101,7 +102,14 @@ function slotView(stored: StoredSlot, indexes: Indexes): StatefulSlotView | unde
     const isPinnable = pinnable.includes(storage.source);
     const pin = isPinnable ? pinOf(stored, model, storage.source, indexes) : undefined;
     const where = pin ? pin.nodeId || pin.releasedFrom || undefined : lastUsedOn(tasks, storage.source);
-    return { ...volumeView(task, storage, where, pin, indexes), pin: pinState(pin, isPinnable) };
+    const database = databaseView(stored, model, storage, isPinnable);
+    const isKept = task.keptVolumes.some(({ name }) => name === storage.source);
+    return {
+      ...volumeView(task, storage, where, pin, indexes),
+      ...(isKept && { kind: "anonymous" as const }),
+      pin: pinState(pin, isPinnable),
+      ...(database && { database }),
+    };
   });
   volumes.push(...anonymous);
   if (!volumes.some(({ node, pin }) => current || node || pin === "held")) return undefined;
@@ -114,6 +122,25 @@ function slotView(stored: StoredSlot, indexes: Indexes): StatefulSlotView | unde
     pinnedBy: pinnedBy(service),
     volumes,
   };
+}
+
+function databaseView(
+  { service, pins }: StoredSlot,
+  task: Task,
+  storage: TaskStorage,
+  isPinnable: boolean,
+): SlotVolumeView["database"] {
+  if (!storage.writable || isJob(service)) return undefined;
+  const mount = mountOfPin(
+    pins.find(({ source }) => source === storage.source),
+    storage,
+  );
+  const reported = reportedServer(task, storage);
+  const seen = reported || (mount && !mount.isPresumed ? mount.server : "");
+  if (seen) return { server: seen, knownFrom: "node" };
+  if (isPinnable && declaresDatabase(service)) return { server: "", knownFrom: "label" };
+  const server = reported === undefined && !onlyShares(mount, task) ? imageServer(task) : "";
+  return server ? { server, knownFrom: "image" } : undefined;
 }
 
 const anonymousVolumeView = (path: string): SlotVolumeView => ({

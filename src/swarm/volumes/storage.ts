@@ -12,6 +12,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   type Mount,
   Mount_Type,
+  MountSchema,
   type NodeDescription,
   NodeDescriptionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
@@ -24,6 +25,8 @@ export interface TaskStorage {
   readonly mount: Mount;
   /** A volume's name, or the absolute path of a bind mount. */
   readonly source: string;
+  /** The normalized path in the container. */
+  readonly target: string;
   readonly writable: boolean;
   /** A volume on the node's own disks: the same name on another node is different data. */
   readonly isLocalVolume: boolean;
@@ -32,9 +35,25 @@ export interface TaskStorage {
 /** The paths that are assumed to be sockets until the task's node reports which ones are. Docker's nodes never do. */
 const wellKnownSockets = /\/(docker|containerd|skein)\.sock$/;
 
-export const mountsOf = ({ spec }: Task): Mount[] =>
-  spec?.runtime.case === "container"
-    ? spec.runtime.value.mounts.filter(({ type }) => type !== Mount_Type.TMPFS && type !== Mount_Type.NPIPE)
+/** The mounts of a task's spec, with the anonymous volumes that its slot keeps as named ones. */
+export function withKeptVolumes({ keptVolumes, slot }: Task, mounts: Mount[]): Mount[] {
+  let result = mounts;
+  for (const { name, target } of keptVolumes.filter((volume) => volume.slot === slot)) {
+    const declared = mounts.find((mount) => posix.resolve("/", mount.target) === target);
+    if (declared && (declared.source !== "" || declared.type !== Mount_Type.VOLUME)) continue;
+    // If the node has to create it, as after a release, it is still one that a prune takes in the end.
+    const volumeOptions = { labels: { "com.docker.volume.anonymous": "" } };
+    const mount = declared ?? create(MountSchema, { type: Mount_Type.VOLUME, target, volumeOptions });
+    result = [...result.filter((other) => other !== declared), { ...mount, source: name }];
+  }
+  return result;
+}
+
+export const mountsOf = (task: Task): Mount[] =>
+  task.spec?.runtime.case === "container"
+    ? withKeptVolumes(task, task.spec.runtime.value.mounts).filter(
+        ({ type }) => type !== Mount_Type.TMPFS && type !== Mount_Type.NPIPE,
+      )
     : [];
 
 function holdsData({ status }: Task, { type, source, volumeOptions }: Mount): boolean {
@@ -103,6 +122,7 @@ export const storageOf: (task: Task) => readonly TaskStorage[] = memoize((task: 
     return {
       mount,
       source: mount.type === Mount_Type.BIND ? posix.resolve("/", source) : source,
+      target: posix.resolve("/", expandedSource(task, mount.target)),
       writable: !mount.readonly,
       isLocalVolume: isLocalVolume(mount),
     };
@@ -129,6 +149,10 @@ export const pinnableStorageOf = memoize((task: Task): TaskStorage[] =>
   ),
 );
 
+export const writtenStorage = memoize((task: Task): TaskStorage[] =>
+  pinnableStorageOf(task).filter(({ writable }) => writable),
+);
+
 export const isPluginVolume = ({ type, volumeOptions }: Mount): boolean =>
   type === Mount_Type.VOLUME && !["", "local"].includes(volumeOptions?.driverConfig?.name ?? "");
 
@@ -147,8 +171,12 @@ export const hasSameHostPath = (a: TaskStorage, b: TaskStorage): boolean =>
 /** "volume data" or "bind mount /srv/data", for messages. */
 export const storageName = (source: string): string => `${isBindPath(source) ? "bind mount" : "volume"} ${source}`;
 
+export const keepsVolumeAt = ({ keptVolumes }: Task, path: string): boolean =>
+  keptVolumes.some(({ target }) => target === path);
+
 /** Where a task has volumes that its replacement does not get: its own anonymous ones, and those of its image. */
 export function anonymousPaths(task: Task): string[] {
   const own = stateMounts(task).filter((mount) => mount.type === Mount_Type.VOLUME && !isReused(task, mount));
-  return [...own.map(({ target }) => target), ...(task.status?.mounts?.imageVolumes ?? [])];
+  const ofImage = (task.status?.mounts?.imageVolumes ?? []).filter((path) => !keepsVolumeAt(task, path));
+  return [...own.map(({ target }) => target), ...ofImage];
 }

@@ -41,6 +41,7 @@ export class SimHost {
   constructor(cluster: SimCluster, machine: SimMachine, address: string) {
     this.#cluster = cluster;
     this.machine = machine;
+    machine.seesDatabases = () => !this.lacksFeatures.has("database-check");
     this.name = machine.name;
     this.isManager = machine.name.startsWith("m");
     this.address = address;

@@ -15,6 +15,7 @@ export function describeSimVolume(machine: SimMachine, name: string): FoundVolum
     name,
     dataId,
     generation,
+    neverHadFiles: rows === 0 && !machine.written.has(machine.volumes.get(name)) && !machine.isSealed(name),
     files: hasFiles ? { bytes: rows * ROW_BYTES, ageMs: 0, isPartial: false } : undefined,
   };
 }

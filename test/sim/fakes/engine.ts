@@ -10,8 +10,9 @@ import { DirectoryRecords } from "../../../src/engine/volumes/directory-records.
 import type { NetworkSpec } from "../../../src/network/types.ts";
 import type { ImageStore } from "../../../src/runtime/types.ts";
 import type { SwarmNode } from "../../../src/swarm/types.ts";
+import { simDatabases } from "./databases.ts";
 import { describeSimVolume, simDeletionHost, simDirectoryDisk } from "./directories.ts";
-import { hasPlugin, NESTED_PATH, PLUGIN, type SimContainer, type SimMachine } from "./machine.ts";
+import { hasPlugin, LOCAL_DISK, NESTED_PATH, PLUGIN, type SimContainer, type SimMachine } from "./machine.ts";
 
 const CREATE_MS = 8;
 export const SHARED_DEVICE = "/dev/null";
@@ -96,8 +97,7 @@ function containersOf(machine: SimMachine, clock: Clock, events: Emitter<EngineE
   const timeOf = (ms: number | undefined) => (ms === undefined ? "0001-01-01T00:00:00Z" : new Date(ms).toISOString());
   return {
     check: async (request) => machine.check(request),
-    databases: async () => ({ mounts: [], isSettled: false }),
-    serversBeside: async () => [],
+    ...simDatabases(machine, clock, get),
     nestedVolumes: async () =>
       machine.running.flatMap(({ taskId, mounts }) => {
         const nested = mounts.find(({ target }) => target === NESTED_PATH);
@@ -117,9 +117,9 @@ function containersOf(machine: SimMachine, clock: Clock, events: Emitter<EngineE
       machine.terminate(container);
       await exitOf(container).finally(clock.after(timeout * 1000, () => machine.exit(container, 137)));
     },
-    async remove(ref, { volumes }) {
+    async remove(ref, { volumes, keptVolumes = [] }) {
       await sleep(clock, CREATE_MS);
-      machine.remove(get(ref), volumes);
+      machine.remove(get(ref), volumes, [...keptVolumes, ...machine.pruneExemptions.volumes]);
     },
     state(ref) {
       const { id, request, status, health, exitCode, startedAt, exitedAt } = get(ref);
@@ -138,8 +138,9 @@ function containersOf(machine: SimMachine, clock: Clock, events: Emitter<EngineE
       };
     },
     mounts: async (ref) =>
-      get(ref).mounts.map(({ kind, target }) => ({
+      get(ref).mounts.map(({ kind, source, target, writable }) => ({
         target,
+        isLocal: kind === "bind" && writable && source.includes(LOCAL_DISK) && machine.seesDatabases(),
         kind: kind === "socket" ? "special" : kind === "bind" ? kind : "volume",
       })),
     list: async () =>

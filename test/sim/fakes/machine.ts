@@ -48,6 +48,7 @@ export interface SimContainer {
   /** When it became healthy or, without a health check, started. */
   servingAt?: number;
   exitedAt?: number;
+  wasStopped?: boolean;
   /** What it was announced with, and when it was last withdrawn. */
   generation?: TaskGeneration | undefined;
   withdrawnAt?: number;
@@ -68,6 +69,9 @@ const hostPortsOf = ({ request }: Pick<SimContainer, "request">): string[] =>
 /** An image's `VOLUME` below a service's mount. Every process writes to it. */
 export const NESTED_PATH = "/data/db";
 
+/** The directories below this are on the machine's own disk. Others are on a file system that it does not count as local. */
+export const LOCAL_DISK = "/local/";
+
 /** The volume plugin. All hosts that have it reach the same data through it. */
 export const PLUGIN = "share";
 export const hasPlugin = (host: string): boolean => host !== "m2";
@@ -81,6 +85,8 @@ export class SimMachine {
   /** How long the engine takes to answer a search for volumes. */
   volumeSearchMs = 0;
   hasWireguard = false;
+  /** False while its daemon is of version 0.7. */
+  seesDatabases: () => boolean = () => true;
   readonly name: string;
   readonly containers = new Map<string, SimContainer>();
   /** The value tells a volume from an earlier one of the same name. */
@@ -93,6 +99,8 @@ export class SimMachine {
   describeVolume: (name: string) => { rows: number } & Partial<DataIdentity> = () => ({ rows: 0 });
   /** Since when each volume's disk is not mounted, so that a new container would get the empty mount point. */
   readonly unmounted = new Map<string, number>();
+  /** The volumes that a container has written to. */
+  readonly written = new Set<symbol | undefined>();
   readonly inodes = new Map<symbol, number>();
   /** What the daemon has stored about its pinned directories. */
   directoryRecords: string | undefined;
@@ -188,6 +196,7 @@ export class SimMachine {
     const taken = hostPortsOf(container).find((port) => this.running.flatMap(hostPortsOf).includes(port));
     if (taken) throw conflict(`Bind for 0.0.0.0:${taken} failed: port is already allocated`);
     container.status = "running";
+    for (const { source, writable } of container.mounts) if (writable) this.written.add(this.volumes.get(source));
     container.startedAt = this.#time.steady();
     if (container.request.config.Healthcheck) container.health = "starting";
     else container.servingAt = container.startedAt;
@@ -225,6 +234,7 @@ export class SimMachine {
 
   /** SIGTERM. */
   terminate(container: SimContainer): void {
+    container.wasStopped = true;
     this.events.emit({ action: "kill", container });
     this.#time.after(this.programOf(container).stopMs, () => this.exit(container, 0));
   }
@@ -235,11 +245,11 @@ export class SimMachine {
     this.events.emit({ action: "die", container });
   }
 
-  remove(container: SimContainer, withVolumes: boolean): void {
+  remove(container: SimContainer, withVolumes: boolean, kept: readonly string[] = []): void {
     this.exit(container, 137);
     this.containers.delete(container.id);
     for (const { kind, source } of container.mounts)
-      if (withVolumes && kind === "anonymous") this.volumes.delete(source);
+      if (withVolumes && kind === "anonymous" && !kept.includes(source)) this.volumes.delete(source);
     this.events.emit({ action: "destroy", container });
   }
 }

@@ -9,7 +9,9 @@ import {
   differsFromSpec,
   drainDeadlineOf,
   failoverDelayOf,
+  groupOf,
   isHeldBack,
+  isOutdated,
   isPaused,
   isRollingOut,
   isStateful,
@@ -17,7 +19,6 @@ import {
   mountSourcesOf,
   neverRestarts,
   rolloutOf,
-  isOutdated,
 } from "./specs.ts";
 
 /** A volume move or a backup job has needed the task's volume since then. */
@@ -26,12 +27,30 @@ const isNeededForVolume = (swarm: Observer, task: Task, since = swarm.decidedSin
     .since("", since)
     .flatMap((moves) => moves ?? [])
     .some(
-      ({ sourceNodeId, stoppedAt, resumedAt, volumes }) =>
+      ({ sourceNodeId, stoppedAt, resumedAt, volumes, serviceId }) =>
         sourceNodeId === task.nodeId &&
         stoppedAt &&
         !resumedAt &&
-        mountSourcesOf(task).some((name) => volumes.includes(name)),
+        (serviceId === task.serviceId || mountSourcesOf(task).some((name) => volumes.includes(name))),
     );
+
+/** Whether nothing was ever written to the task's volumes, and its group has another volume on another host. */
+function followsItsGroup(swarm: Observer, task: Task): boolean {
+  if (task.nodeId === "") return false;
+  const { machine } = swarm.cluster.host(task.nodeId);
+  const own = mountSourcesOf(task);
+  if (own.length === 0 || own.some((name) => !/^\w/.test(name) || machine.written.has(machine.volumes.get(name))))
+    return false;
+  const specs = [task.spec, swarm.view.get("service", task.serviceId)?.spec?.task];
+  const group = specs.flatMap((spec) => [
+    spec,
+    ...groupOf(swarm, { ...task, spec }).map((service) => service.spec?.task),
+  ]);
+  const others = group.flatMap((spec) => mountSourcesOf({ ...task, spec })).filter((name) => !own.includes(name));
+  return swarm.cluster.hosts.some(
+    (host) => host.machine !== machine && others.some((name) => host.machine.volumes.has(name)),
+  );
+}
 
 /** `skein compose stop` or `restart` has named the task's service since then. */
 const wasStoppedOnRequest = (swarm: Observer, task: Task, since = swarm.decidedSince): boolean =>
@@ -42,7 +61,7 @@ const wasStoppedOnRequest = (swarm: Observer, task: Task, since = swarm.decidedS
 
 /** Whether the operator has asked for something that replaces the task, whatever its restart policy. */
 export const isStopRequested = (swarm: Observer, task: Task, since = swarm.decidedSince): boolean =>
-  isNeededForVolume(swarm, task, since) || wasStoppedOnRequest(swarm, task, since);
+  isNeededForVolume(swarm, task, since) || followsItsGroup(swarm, task) || wasStoppedOnRequest(swarm, task, since);
 
 export function isEvicted(swarm: Observer, task: Task): boolean {
   const specs = swarm
@@ -55,7 +74,8 @@ export function isEvicted(swarm: Observer, task: Task): boolean {
     swarm.intentOf(task).definition.mode !== undefined ||
     nodes.some((node) => meetsConstraints(spec, node) || !meetsConstraints(task.spec, node));
   const isMisplaced = specs.some((spec) => isUrgent(spec) && nodes.some((node) => !meetsConstraints(spec, node)));
-  const needsRelease = swarm.wasLost(task.nodeId, swarm.decidedSince) || task.waitReason.includes("moved or released");
+  const needsRelease =
+    swarm.wasLost(task.nodeId, swarm.decidedSince) || /moved or released|are to be separate/.test(task.waitReason);
   const isReleased = needsRelease && swarm.didSince(swarm.decidedSince, "release");
   return isMisplaced || isReleased || hasSupersededCopy(swarm, task) || hasLostItsVolumeAccess(swarm, task);
 }

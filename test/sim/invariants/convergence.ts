@@ -179,7 +179,13 @@ function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
       swarm.cluster.host(task.nodeId).disk.rowsOf(mountSourceOf(task)) === 0 &&
       swarm.didSince(0, "prune", "keep pruning", "volume rm")
     );
+  const [, writer] = /^waiting for (\w+\.\w+), which (?:runs|writes to the database)/.exec(reason) ?? [];
+  if (writer)
+    return swarm.view
+      .all("task")
+      .some((other) => isLive(other) && other.id !== task.id && swarm.slotOf(other) === writer);
   if (stateOf(task) !== TaskState.PENDING || reason === "") return false;
+  if (reason.includes("although the replicas are to be separate")) return keepsReplicasApart(service) && task.slot > 1n;
   if (swarm.intentOf(task).name === JOB) return hasNoSite(swarm, task);
   if (reason.startsWith("waiting for a choice"))
     return swarm.cluster.hosts.filter(({ disk }) => disk.rowsOf(mountSourceOf(task)) > 0).length > 1;
@@ -187,10 +193,7 @@ function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
   if (twin) return swarm.view.tasksOfService(swarm.view.byName("service", twin)?.id ?? "").some(isLive);
   if (reason.includes("has had only one replica")) {
     const { stay, multipleWriters } = swarm.intentOf(service).definition;
-    const mayHaveData = swarm.containers
-      .values()
-      .some(({ mounts }) => mounts.some(({ source }) => mountSourcesOf(task).includes(source)));
-    return Boolean(stay) && !multipleWriters && !keepsReplicasApart(service) && replicasOf(service) > 1 && mayHaveData;
+    return Boolean(stay) && !multipleWriters && !keepsReplicasApart(service) && replicasOf(service) > 1;
   }
   if (reason.includes("another replica's volume")) {
     const isTaken = (id: string) => swarm.pins.some((pin) => pin.serviceName === nameOf(service) && pin.nodeId === id);
@@ -221,6 +224,8 @@ function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
   }
   return !swarm.cluster.hosts.some(({ nodeId }) => (task.nodeId || nodeId) === nodeId && fits(swarm, task, nodeId));
 }
+
+const awaitsSeparation = (task: Task): boolean => isUp(task) && reasonOf(task).includes("are to be separate");
 
 function* problemsOfService(swarm: Observer, service: Service): Iterable<string> {
   const { name, definition } = swarm.intentOf(service);
@@ -256,7 +261,10 @@ function* problemsOfService(swarm: Observer, service: Service): Iterable<string>
   const { state, message = "" } = service.updateStatus ?? {};
   const isExplained = message.includes("skein.after")
     ? isHeld
-    : waiting.length > 0 || slots.flat().some(awaitsRoom) || awaitsData(swarm, service);
+    : waiting.length > 0 ||
+      slots.flat().some(awaitsRoom) ||
+      slots.flat().some(awaitsSeparation) ||
+      awaitsData(swarm, service);
   if ((state === UPDATING || state === ROLLBACK_STARTED) && !isExplained) yield `${name} stays at "${message}"`;
 }
 
@@ -280,7 +288,8 @@ export function* slotsThatCouldWork(swarm: Observer): Iterable<string> {
       if (!task || wanted.some((other) => isUp(other) && swarm.outside.keepsRunning(swarm.containers.get(other.id))))
         continue;
       // `remainingProblems` checks the reasons of these.
-      const hasNoPlace = stateOf(task) === TaskState.PENDING || reasonOf(task).startsWith("waiting for its files");
+      const hasNoPlace =
+        stateOf(task) === TaskState.PENDING || /^waiting for (?:its files|\S+, which runs)/.test(reasonOf(task));
       const lacksData = swarm
         .neighboursOf(task)
         .before.slice(-1)

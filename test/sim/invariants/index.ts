@@ -2,6 +2,7 @@
 import * as checks from "./checks.ts";
 import * as clients from "./clients.ts";
 import * as data from "./data.ts";
+import * as databases from "./databases.ts";
 import * as encryption from "./encryption.ts";
 import * as failover from "./failover.ts";
 import * as health from "./health.ts";
@@ -34,6 +35,7 @@ export const invariants: Record<string, Invariant> = {
   ...checks,
   ...clients,
   ...data,
+  ...databases,
   ...encryption,
   ...failover,
   ...health,

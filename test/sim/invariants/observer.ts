@@ -264,9 +264,17 @@ export class Observer {
     const label = labels["skein.placement.stay"];
     const isRequested = service?.pinned || (label === "true" && !service?.unpinned);
     const mayBeDefault = !service?.unpinned && label !== "false" && !isGlobal(definition);
-    const stay =
-      isRequested || (mayBeDefault && (writesPlainVolume(definition) || service?.readsPinnedVolume === true));
+    const hasDirectory =
+      ["local directory", "shared directory"].includes(definition.mount ?? "") &&
+      Boolean(service?.localDirectories.length);
+    const isAnonymous = definition.mount === "anonymous volume" || definition.mount === "image's volume";
+    const keepsVolume = mayBeDefault && isAnonymous && Boolean(service?.keptVolumes.length);
+    const isReported = hasDirectory || keepsVolume || service?.readsPinnedVolume === true;
+    const stay = isRequested || (mayBeDefault && (writesPlainVolume(definition) || isReported));
+    const isLoose = hasDirectory && !isRequested && service?.databaseDirectories.length === 0;
     const multipleWriters = service?.multipleWriters || labels["skein.placement.writers"] === "multiple";
+    if (keepsVolume || isLoose)
+      return { ...intent, definition: { ...definition, stay, multipleWriters, keepsVolume, isLoose } };
     if (stay === Boolean(definition.stay) && multipleWriters === Boolean(definition.multipleWriters)) return intent;
     return { ...intent, definition: { ...definition, stay, multipleWriters } };
   }

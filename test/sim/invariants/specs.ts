@@ -38,15 +38,23 @@ export const millisecondsOf = (duration: Duration | undefined, otherwise: number
 export const containerSpecOf = (spec: TaskSpec | undefined) =>
   spec?.runtime.case === "container" ? spec.runtime.value : undefined;
 export const releaseIn = (spec: TaskSpec | undefined) => containerSpecOf(spec)?.env[0];
-export const mountSourcesOf = ({ spec, slot }: Task): string[] =>
-  containerSpecOf(spec)?.mounts.map(({ source }) => source.replace("{{.Task.Slot}}", String(slot))) ?? [];
+export const mountSourcesOf = ({ spec, slot, keptVolumes }: Task): string[] => {
+  const mounts = containerSpecOf(spec)?.mounts ?? [];
+  const kept = keptVolumes.filter(({ target }) => !mounts.some((mount) => mount.target === target && mount.source));
+  const declared = mounts.filter(({ target }) => !kept.some((volume) => volume.target === target));
+  return [
+    ...kept.map(({ name }) => name),
+    ...declared.map(({ source }) => source.replace("{{.Task.Slot}}", String(slot))),
+  ];
+};
 export const mountSourceOf = (task: Task): string => mountSourcesOf(task)[0] ?? "";
 export const zoneOf = (node: Node | undefined) => node?.spec?.annotations?.labels.zone;
 export const restartDelayOf = ({ spec }: Task): number => millisecondsOf(spec?.restart?.delay, 5_000);
 export const neverRestarts = ({ spec }: Task): boolean =>
   spec?.restart?.condition === RestartPolicy_RestartCondition.NONE;
 
-export const isStateful = ({ spec }: Task): boolean =>
+export const isStateful = ({ spec, keptVolumes }: Task): boolean =>
+  keptVolumes.length > 0 ||
   containerSpecOf(spec)?.mounts.some(
     ({ source, readonly }) => source !== "" && !readonly && !source.endsWith(".sock"),
   ) === true;

@@ -53,7 +53,7 @@ const oneWriterRuns: Invariant = (swarm, fail) => {
   swarm.onLasting(5_000, find, fail);
 };
 
-/** `noWriteIsLost` covers the current copy, `oneWriter` the predecessor, and `aProgramHasOneWriter` other services. */
+/** `noWriteIsLost` covers the current copy, `oneWriter` the predecessor, and `aDatabaseHasOneServer` other services. */
 export const aPinnedTaskStartsOnItsOwnFilesAndAlone = allOf(pinnedTasksAwaitTheirDisk, oneWriterRuns);
 
 export const firstPinsFindTheirVolume: Invariant = (swarm, fail) => {

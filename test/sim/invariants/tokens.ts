@@ -21,7 +21,7 @@ export interface Token {
   isSole: boolean;
 }
 
-const givesUpData = /\/services\/(\w+)\/(?:release|repin\?.*force=1)/;
+const givesUpData = /\/services\/(\w+)\/(?:release|repin\?.*force=1)|release\?names=(.*)/;
 const makesCopies = /\/(?:move\?|restore\?|release|repin)/;
 
 export class Tokens {
@@ -52,12 +52,13 @@ export class Tokens {
     operator.requests.on(({ url, mayHaveApplied }) => {
       if (makesCopies.test(url)) this.#copiedAt = swarm.now;
       if (url.endsWith("/unpin")) this.#forgetUnpinned();
-      const [, name] = givesUpData.exec(url) ?? [];
-      if (!name) return;
+      const [command, name, slots] = givesUpData.exec(url) ?? [];
+      if (!command) return;
       this.#releasing++;
       void mayHaveApplied.then((isReleased) => {
         this.#releasing--;
-        if (isReleased) this.#forgetGroupOf(name);
+        if (isReleased && name) this.#forgetGroupOf(name);
+        else if (isReleased && slots) this.#forgetVolumesOf(slots.split(",").map((slot) => slot.split(".")[0]));
       });
     });
     operator.deletions.on(({ content }) => this.#forget((token) => cluster.tokens.get(content)?.has(token) === true));
@@ -115,7 +116,15 @@ export class Tokens {
     });
   }
 
-  /** A release applies to the services that share the volumes, and to those that share their other volumes. */
+  /** A release gives up only the volumes that the named services mount. */
+  #forgetVolumesOf(names: readonly (string | undefined)[]): void {
+    const tasks = [...this.#swarm.tasks.values()].filter((task) => names.includes(nameOf(task)));
+    const next = tasks.map((task) => ({ ...task, spec: this.#swarm.view.get("service", task.serviceId)?.spec?.task }));
+    const volumes = [...tasks, ...next].flatMap(mountSourcesOf);
+    this.#forget(({ volume }) => volumes.includes(volume));
+  }
+
+  /** A forced repin applies to the services that share the volumes, and to those that share their other volumes. */
   #forgetGroupOf(name: string): void {
     const { view } = this.#swarm;
     // A service belongs to the group as soon as its spec does, even if its update still waits.

@@ -1,15 +1,10 @@
-/** A pinned slot keeps its data, and a program does not write to it beside itself. These read no record of the product. */
-import { isDeepStrictEqual } from "node:util";
+/** A pinned slot keeps its data. These read no record of the product. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import type { SimContainer } from "../fakes/machine.ts";
-import { fullName, isComposed } from "../scenario/workload.ts";
-import { allowsSeveralWriters, formerNameOf, labelsOf, nameOf, pinOf, volumesOf } from "./declarations.ts";
+import { fullName } from "../scenario/workload.ts";
+import { labelsOf, nameOf, pinOf, volumesOf } from "./declarations.ts";
 import { type Invariant, type Observer, replicasOf, taskName } from "./observer.ts";
-import { containerSpecOf, meetsConstraints, mountSourcesOf, releaseIn } from "./specs.ts";
+import { meetsConstraints, mountSourcesOf } from "./specs.ts";
 import { type Token, Tokens } from "./tokens.ts";
-
-/** In a volume's first two minutes, the services of a stack that differ in variables count as one file. */
-const FIRST_DEPLOY_MS = 120_000;
 
 /** A service without data of its own gets another volume if constraints have kept the two apart. */
 function areKeptApart(swarm: Observer, task: Task, token: Token): boolean {
@@ -59,88 +54,6 @@ export const slotsKeepTheirData: Invariant = (swarm, fail) => {
       if (!first || expected.some((token) => tokens.isReadBy(container, token))) continue;
       const written = `what ${taskName(first.task)} wrote to volume ${source} on ${first.task.nodeId}`;
       fail(`${taskName(task)} serves on ${container.host} without ${written}`);
-    }
-  });
-};
-
-const repositoryOf = (image: string) => image.replace(/:\w+(@.*)?$/, "");
-
-const programOf = ({ request: { config } }: SimContainer) => [repositoryOf(config.Image), config.Cmd];
-
-const pairOf = (...names: string[]) => names.sort().join(" and ");
-
-export const aProgramHasOneWriter: Invariant = (swarm, fail) => {
-  const tokens = new Tokens(swarm);
-  /** The pairs that the user has once allowed to write together. A service is paired with itself for its replicas. */
-  const allowed = new Set<string>();
-  /** When each volume got its first container. */
-  const createdAt = new Map<symbol | undefined, number>();
-  const volumesIn = ({ spec }: Service) => containerSpecOf(spec?.task)?.mounts.map(({ source }) => source) ?? [];
-  const isYoung = (volume: string) =>
-    [...tokens.all].every(
-      (token) => token.volume !== volume || swarm.now < (createdAt.get(token.content) ?? token.at) + FIRST_DEPLOY_MS,
-    );
-  const isFree = (service: Service) => !pinOf(swarm, service) || allowsSeveralWriters(swarm, service);
-  const mayGrow = (service: Service) =>
-    labelsOf(service)["skein.replica.volumes"] === "separate" ||
-    service.spec?.task?.placement?.maxReplicas === 1n ||
-    volumesIn(service).every((volume) => tokens.of(nameOf(service), volume).length === 0);
-  const takeNote = () => {
-    const services = swarm.view.all("service");
-    for (const service of services) {
-      if (replicasOf(service) > 1 && (isFree(service) || mayGrow(service)))
-        allowed.add(pairOf(nameOf(service), nameOf(service)));
-      for (const other of services) {
-        const areRoles =
-          releaseIn(service.spec?.task) !== releaseIn(other.spec?.task) && volumesIn(other).some(isYoung);
-        if (other !== service && (isFree(service) || areRoles)) allowed.add(pairOf(nameOf(service), nameOf(other)));
-      }
-    }
-  };
-  swarm.onService(takeNote);
-  swarm.onAssignment(takeNote);
-  swarm.operator.requests.on(({ url }) => url.includes("pin") && takeNote());
-  swarm.operator.deploys.on((file) => {
-    for (const [name, definition] of file) {
-      for (const [otherName, other] of file) {
-        // The stock client does not say which services are one file, so an identical one may be a renamed one.
-        const differ = (["release", "program", "serves"] as const).some((field) => definition[field] !== other[field]);
-        if (name !== otherName && (differ || isComposed(definition)))
-          allowed.add(pairOf(fullName(name), fullName(otherName)));
-      }
-    }
-  });
-  swarm.onContainer("create", (container) => {
-    for (const { source } of volumesOf(container)) {
-      const content = swarm.cluster.host(container.host).machine.volumes.get(source);
-      if (!createdAt.has(content)) createdAt.set(content, swarm.now);
-    }
-  });
-  /** A program that already has several writers takes another. */
-  const hasPeer = (name: string, except: string) =>
-    allowed.values().some((pair) => {
-      const names = pair.split(" and ");
-      return names.includes(name) && !names.includes(except) && names[0] !== names[1];
-    });
-  swarm.onContainer("start", (container, task) => {
-    const service = swarm.view.get("service", task.serviceId);
-    const pin = pinOf(swarm, service);
-    if (!service || !pin) return;
-    const covered = pin === "on request" ? ["volume", "bind"] : ["volume"];
-    const written = container.mounts.filter(({ kind, writable }) => writable && covered.includes(kind));
-    for (const running of swarm.cluster.host(container.host).machine.running) {
-      const other = swarm.taskOf(running);
-      const shared = written.find((mount) => running.mounts.some((its) => isDeepStrictEqual(its, mount)));
-      // `oneWriter` checks the tasks of one slot.
-      if (!shared || swarm.slotOf(other) === swarm.slotOf(task)) continue;
-      if (!isDeepStrictEqual(programOf(running), programOf(container))) continue;
-      // Restored managers know neither these tasks nor what was admitted since their backup.
-      if (swarm.predatesRestore(other) || swarm.predatesRestore(task)) continue;
-      const [name, otherName] = [nameOf(task), nameOf(other)];
-      if (allowed.has(pairOf(name, otherName))) continue;
-      const former = formerNameOf(swarm, service) ?? "";
-      if (name === otherName ? allowed.has(pairOf(former, former)) : hasPeer(otherName, name)) continue;
-      fail(`${taskName(task)} and ${taskName(other)} are one program, and both write to ${shared.source}`);
     }
   });
 };

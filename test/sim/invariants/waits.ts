@@ -126,7 +126,7 @@ export const waitsAreShown: Invariant = (swarm, fail) => {
 
 /** The waits that end when the swarm's nodes or services are ready, or that other invariants check. */
 const endsByItself =
-  /^no suitable node|^waiting for (?:removed )?node|^waiting for job|skein\.after|the search|restore|the move of|is stopped|to stop(?: on node \S+)?$|Add a node|all managers/;
+  /^no suitable node|^waiting for (?:removed )?node|^waiting for job|skein\.after|the search|restore|the move of|is stopped|to stop(?: on node \S+)?$|Add a node|is empty, before it joins|all managers/;
 
 /** A task that waits for the sake of its data names a command or a label, and each of them ends that wait. */
 export const waitsForDataCanBeEnded: Invariant = (swarm, fail) => {

@@ -81,9 +81,9 @@ export const noWriteIsLost: Invariant = (swarm, fail) => {
     const content = cluster.host(task.nodeId).machine.volumes.get(volume);
     if (content) bySlot.set(swarm.slotOf(task), { task, volume, content, rows: 0 });
   });
-  cluster.rowWrites.on(({ container, rows }) => {
+  cluster.rowWrites.on(({ container, volume, rows }) => {
     const written = bySlot.get(swarm.slotOf(swarm.taskOf(container)));
-    if (written?.task.id === container.taskId) written.rows = rows;
+    if (written?.task.id === container.taskId && written.volume === volume) written.rows = rows;
   });
   swarm.onContainer("start", (container, task) => {
     const written = bySlot.get(swarm.slotOf(task));

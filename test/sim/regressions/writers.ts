@@ -4,7 +4,10 @@ import type { Scenario } from "../scenario/types.ts";
 export const writers: Record<string, Scenario> = {
   "a writer that was replaced waits although its task is still stopping": {
     seed: 202910,
-    stack: { a: { mount: "shared volume" }, b: { mount: "shared volume", twin: true } },
+    stack: {
+      a: { mount: "shared volume", database: "usual image" },
+      b: { mount: "shared volume", database: "usual image", twin: true },
+    },
     historyLimit: 1,
     steps: [
       { do: "scale", service: "b", replicas: 0 },
@@ -14,7 +17,7 @@ export const writers: Record<string, Scenario> = {
   },
   "the old stack file brings no second writer back just after a rename": {
     seed: 1,
-    stack: { a: { mount: "volume" } },
+    stack: { a: { mount: "volume", database: "usual image" } },
     steps: [
       { do: "back up", wait: 125 },
       { do: "rename", service: "a", to: "b", prune: true, changesVariable: true },
@@ -49,7 +52,10 @@ export const writers: Record<string, Scenario> = {
   },
   "a restore is not the first start of a twin that had a node": {
     seed: 770008,
-    stack: { a: { mount: "shared volume", stay: true }, b: { mount: "shared volume", stay: true, twin: true } },
+    stack: {
+      a: { mount: "shared volume", database: "usual image", stay: true },
+      b: { mount: "shared volume", database: "usual image", stay: true, twin: true },
+    },
     steps: [
       { fault: "late disk", host: "a", seconds: 45, wait: 0 },
       { do: "update --force", service: "a", wait: 0.05 },
@@ -62,8 +68,8 @@ export const writers: Record<string, Scenario> = {
   "a twin waits for the task of a twin that was just removed": {
     seed: 2750,
     stack: {
-      a: { mount: "shared volume", stay: true, onFailure: "rollback" },
-      b: { mount: "shared volume", stay: true, onFailure: "rollback", twin: true },
+      a: { mount: "shared volume", database: "usual image", stay: true, onFailure: "rollback" },
+      b: { mount: "shared volume", database: "usual image", stay: true, onFailure: "rollback", twin: true },
     },
     secondWorker: true,
     steps: [
@@ -76,8 +82,8 @@ export const writers: Record<string, Scenario> = {
   "a restore is not the first start of twins without replicas": {
     seed: 1,
     stack: {
-      a: { mount: "shared volume", stay: true, replicas: 0, constraint: "node.hostname==w1" },
-      b: { mount: "shared volume", stay: true, twin: true, replicas: 0 },
+      a: { mount: "shared volume", database: "usual image", stay: true, replicas: 0, constraint: "node.hostname==w1" },
+      b: { mount: "shared volume", database: "usual image", stay: true, twin: true, replicas: 0 },
     },
     steps: [
       { do: "run a job", service: "a", access: "replace" },
@@ -88,8 +94,8 @@ export const writers: Record<string, Scenario> = {
   "a twin keeps waiting after the running one has rolled back": {
     seed: 840540,
     stack: {
-      a: { mount: "shared volume", stay: true, onFailure: "rollback" },
-      b: { mount: "shared volume", stay: true, onFailure: "rollback", twin: true },
+      a: { mount: "shared volume", database: "usual image", stay: true, onFailure: "rollback" },
+      b: { mount: "shared volume", database: "usual image", stay: true, onFailure: "rollback", twin: true },
     },
     steps: [
       { do: "edit all and deploy", wait: 0 },
@@ -111,7 +117,10 @@ export const writers: Record<string, Scenario> = {
   },
   "a waiting twin does not start when its service drops the mount": {
     seed: 8003998,
-    stack: { a: { mount: "shared volume", stay: true }, b: { mount: "shared volume", stay: true, twin: true } },
+    stack: {
+      a: { mount: "shared volume", database: "usual image", stay: true },
+      b: { mount: "shared volume", database: "usual image", stay: true, twin: true },
+    },
     steps: [
       { do: "update --force", service: "a" },
       { do: "change the volume", service: "a" },
@@ -123,7 +132,10 @@ export const writers: Record<string, Scenario> = {
   },
   "a service that moves onto a volume is warned of a writer that the same deploy is stopping": {
     seed: 9500734,
-    stack: { a: { mount: "shared volume", stay: true }, b: { mount: "volume", stay: true, twin: true } },
+    stack: {
+      a: { mount: "shared volume", database: "usual image", stay: true },
+      b: { mount: "volume", database: "usual image", stay: true, twin: true },
+    },
     historyLimit: 0,
     steps: [
       { do: "edit and deploy", service: "a", change: { program: "worker" } },
@@ -138,8 +150,8 @@ export const writers: Record<string, Scenario> = {
   "a new twin keeps waiting if the same deploy has changed the running one, and that is rolled back": {
     seed: 9500444,
     stack: {
-      a: { mount: "shared volume", stay: true, onFailure: "rollback" },
-      b: { mount: "shared volume", stay: true, onFailure: "rollback", twin: true },
+      a: { mount: "shared volume", database: "usual image", stay: true, onFailure: "rollback" },
+      b: { mount: "shared volume", database: "usual image", stay: true, onFailure: "rollback", twin: true },
     },
     steps: [
       { do: "remove", service: "a" },
@@ -152,8 +164,8 @@ export const writers: Record<string, Scenario> = {
   "a twin that is created during the running one's update keeps waiting if that is rolled back": {
     seed: 9500445,
     stack: {
-      a: { mount: "shared volume", stay: true, onFailure: "rollback" },
-      b: { mount: "shared volume", stay: true, onFailure: "rollback", twin: true },
+      a: { mount: "shared volume", database: "usual image", stay: true, onFailure: "rollback" },
+      b: { mount: "shared volume", database: "usual image", stay: true, onFailure: "rollback", twin: true },
     },
     steps: [
       { do: "remove", service: "a" },
@@ -165,7 +177,10 @@ export const writers: Record<string, Scenario> = {
   },
   "a near twin that was placed with a warning stays when the deploy makes the two identical": {
     seed: 1039224254,
-    stack: { a: { mount: "shared volume", stay: true }, b: { mount: "shared volume", stay: true, twin: true } },
+    stack: {
+      a: { mount: "shared volume", database: "usual image", stay: true },
+      b: { mount: "shared volume", database: "usual image", stay: true, twin: true },
+    },
     steps: [
       { do: "scale", service: "b", replicas: 0, wait: 4 },
       { do: "scale", service: "b", replicas: 1, wait: 15 },
@@ -179,7 +194,10 @@ export const writers: Record<string, Scenario> = {
   },
   "a scale-up warns of a near twin that the same deploy moves onto the volume": {
     seed: 228113758,
-    stack: { a: { mount: "shared volume", stay: true }, b: { mount: "volume", stay: true, twin: true } },
+    stack: {
+      a: { mount: "shared volume", database: "usual image", stay: true },
+      b: { mount: "volume", database: "usual image", stay: true, twin: true },
+    },
     steps: [
       { fault: "partition", host: "a", seconds: 10 },
       { do: "edit and deploy", service: "b", change: {} },
@@ -189,7 +207,7 @@ export const writers: Record<string, Scenario> = {
   },
   "a rollback that waits for another writer does not keep restarting the version that failed": {
     seed: 741000554,
-    stack: { a: { mount: "volume", onFailure: "rollback" } },
+    stack: { a: { mount: "volume", database: "usual image", onFailure: "rollback" } },
     steps: [
       { do: "rename", service: "a", to: "b" },
       { do: "edit and deploy", service: "b", change: { program: "crashes while starting" } },

@@ -3,7 +3,7 @@ import * as fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
 import { oneOf, sometimes, weighted, yes } from "./choices.ts";
 import type { Step } from "./types.ts";
-import type { Definition } from "./workload.ts";
+import { type Definition, serviceNames } from "./workload.ts";
 
 const a = oneOf("a");
 const member = oneOf("a", "b", "c");
@@ -12,7 +12,10 @@ const step = (fields: Record<string, fc.Arbitrary<unknown>>) =>
   fc.record({ ...fields, wait: sometimes(40, oneOf(0, 1, 4)) });
 const always = (...steps: Step[]) => fc.constant(steps);
 
+const server = oneOf("usual image", "own image");
+
 const database = {
+  database: sometimes(75, server),
   mount: oneOf("volume", "volume", "shared volume"),
   stay: sometimes(15, fc.boolean()),
   fromCompose: sometimes(20, yes),
@@ -21,8 +24,6 @@ const database = {
   onFailure: sometimes(25, oneOf("rollback")),
 };
 
-/** Ends the two minutes in which a stack's new services count as its first file. */
-const later: Step = { do: "back up", wait: 110 };
 const followAdvice = fc.record({ do: oneOf("follow the advice"), choice: oneOf(0, 1, 2), wait: oneOf(30) });
 const oldFile = step({ do: oneOf("deploy the first file"), prune: sometimes(40, yes) });
 const startOver = fc.tuple(
@@ -97,13 +98,13 @@ const renamed = oneOf("a", "b");
 const renames = subject(
   single(),
   fc.tuple(
-    sometimes(75, always(later)),
     step({
       do: oneOf("rename"),
       service: a,
       to: oneOf("b"),
       prune: sometimes(40, yes),
       changesVariable: sometimes(50, yes),
+      changesImage: sometimes(40, yes),
     }),
   ),
   renamed,
@@ -145,8 +146,8 @@ const groupStacks: Record<string, Definition>[] = [
   { a: { mount: "shared volume" }, b: role(1), c: role(2) },
   // The members of a cluster.
   {
-    a: { mount: "shared volume", constraint: "node.hostname==w1" },
-    b: { ...role(1), constraint: "node.role==manager" },
+    a: { mount: "shared volume", database: "usual image", constraint: "node.hostname==w1" },
+    b: { ...role(1), database: "usual image", constraint: "node.role==manager" },
   },
   // A later deploy can join these two groups.
   { a: { mount: "shared volume" }, b: { mount: "static files" }, c: {} },
@@ -158,7 +159,7 @@ const groups = subject(
     .map(([stack, fromCompose]) =>
       Object.fromEntries(Object.entries(stack).map(([name, definition]) => [name, { ...definition, fromCompose }])),
     ),
-  sometimes(25, always(later)),
+  always(),
   member,
   [3, step({ do: oneOf("move", "move", "release"), service: member })],
   [3, edit(oneOf("c"), { mount: "shared volume", secondMount: "read-only static files" })],
@@ -166,4 +167,83 @@ const groups = subject(
   [2, scale(member, 0, 1, 2)],
 );
 
-export const databaseSubjects = [unlabelled, renames, growth, groups];
+/** A database in a bind mount or in an anonymous volume, or another program in a bind mount. */
+const otherStorage = subject(
+  fc.record({
+    a: weighted(
+      [3, fc.record({ ...database, mount: oneOf("local directory") })],
+      [2, fc.record({ ...database, database: server, mount: oneOf("image's volume", "anonymous volume") })],
+    ),
+  }),
+  always(),
+  renamed,
+  [3, scale(a, 0, 1, 2, 3)],
+  [3, step({ fault: oneOf("container crash"), host: a })],
+  [
+    2,
+    step({
+      do: oneOf("rename"),
+      service: a,
+      to: oneOf("b"),
+      prune: sometimes(40, yes),
+      changesImage: sometimes(50, yes),
+    }),
+  ],
+  [2, host.map((name) => ({ do: "prune", host: name }))],
+  [1, oldFile],
+);
+
+/** The shapes of public stacks. `c` is the worker that is added later. */
+export const publicStacks: Record<string, Record<"a" | "b" | "c", Definition>> = {
+  "an application, its cron and a worker in one image": { a: role(0), b: role(1), c: role(2) },
+  "a web server, a database and a worker": {
+    a: { mount: "shared volume" },
+    b: { mount: "volume", database: "usual image" },
+    c: role(1),
+  },
+  "a database that shares its backups, and a worker": {
+    a: { mount: "volume", database: "own image", secondMount: "static files" },
+    b: { mount: "static files" },
+    c: { mount: "static files", twin: true },
+  },
+  "an API, a proxy that reads, and a worker": {
+    a: { mount: "shared volume", secondMount: "static files" },
+    b: { mount: "read-only static files" },
+    c: { ...role(1), secondMount: "static files" },
+  },
+  "two readers, and a worker that writes for both": {
+    a: { mount: "read-only volume" },
+    b: { mount: "read-only static files" },
+    c: { mount: "shared volume", secondMount: "static files" },
+  },
+  "a scheduler and workers in one project directory": {
+    a: { mount: "shared directory" },
+    b: { mount: "shared directory", twin: true, release: 1 },
+    c: { mount: "shared directory", twin: true, release: 2 },
+  },
+};
+
+const slowDeploy = fc.record({ do: oneOf("deploy"), gap: oneOf(0, 1, 4, 12) });
+
+const growingStacks = subject(
+  fc.tuple(oneOf(...Object.values(publicStacks)), sometimes(25, yes)).map(([{ a, b, c }, fromCompose]) => ({
+    a: { ...a, fromCompose },
+    b: { ...b, fromCompose },
+    c: { ...c, fromCompose, replicas: 0 },
+  })),
+  fc.tuple(
+    sometimes(
+      60,
+      fc.tuple(
+        always({ do: "stack rm" }, ...serviceNames.map((service): Step => ({ do: "volume rm", service, wait: 1 }))),
+        slowDeploy,
+      ),
+    ),
+    edit(oneOf("c"), { replicas: 1 }, { replicas: 3 }),
+  ),
+  member,
+  [4, scale(oneOf("c"), 0, 1, 3)],
+  [4, fc.tuple(always({ do: "stack rm", wait: 4 }), slowDeploy)],
+);
+
+export const databaseSubjects = [unlabelled, renames, growth, groups, otherStorage, growingStacks];

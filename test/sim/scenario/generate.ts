@@ -521,6 +521,7 @@ const starts = fc
     focused(
       {
         mount: oneOf("shared volume"),
+        database: sometimes(75, oneOf("usual image", "own image")),
         stay: sometimes(40, yes),
         fromCompose: oneOf(false),
         startFirst: sometimes(50, yes),
@@ -553,7 +554,11 @@ const twins = fc
   .tuple(
     oneOf({}, {}, { replicas: 0 }, { mount: "volume" }),
     focused(
-      { mount: oneOf("shared volume"), onFailure: sometimes(30, oneOf("rollback")) },
+      {
+        mount: oneOf("shared volume"),
+        database: oneOf("usual image", "own image"),
+        onFailure: sometimes(30, oneOf("rollback")),
+      },
       [4, stopAndReturn],
       [2, step({ do: oneOf("scale"), service: eitherTwin, replicas: oneOf(0, 1, 2) })],
       [3, step({ do: oneOf("edit all and deploy", "deploy the first file") })],

@@ -19,7 +19,6 @@ import {
   JOB,
   jobSpecOf,
   mountsOf,
-  peersLabel,
   type ServiceName,
   STACK,
   serviceNames,
@@ -73,8 +72,6 @@ export class Operator {
   readonly requests = new Emitter<{ url: string; mayHaveApplied: Promise<boolean> }>((error) =>
     this.#cluster.errors.push(error),
   );
-  /** Each stack file, as its deploy begins. */
-  readonly deploys = new Emitter<StackFile>((error) => this.#cluster.errors.push(error));
   /** Each wait for which a command or label that it names was accepted. */
   readonly remedied = new Emitter<{ taskId: string; message: string }>((error) => this.#cluster.errors.push(error));
   /** The last `skein service pin` or `unpin` for each name. */
@@ -183,7 +180,7 @@ export class Operator {
         for (const [name, one] of this.#stack) this.#stack.set(name, { ...one, release: this.history.length });
         return this.#deploy();
       case "deploy":
-        return this.#deploy(this.#stack, operation.prune);
+        return this.#deploy(this.#stack, operation.prune, operation.gap);
       case "stack rm":
         return this.#removeAllBut(new Map());
       case "follow the advice":
@@ -286,15 +283,20 @@ export class Operator {
       case "edit and deploy":
         this.#stack.set(name, { ...inFile, ...operation.change, release: this.history.length });
         return this.#deploy();
-      case "rename":
+      case "rename": {
         if (this.#stack.has(operation.to)) return;
-        this.#stack.delete(name);
-        this.#stack.set(operation.to, {
+        const renamed: Definition = {
           formerly: name,
           ...inFile,
           ...(operation.changesVariable && { release: this.history.length }),
-        });
+          ...(operation.changesImage &&
+            inFile.database && { database: inFile.database === "own image" ? "usual image" : "own image" }),
+        };
+        this.#stack.delete(name);
+        this.#stack.set(operation.to, renamed);
+        if (renamed.database !== inFile.database) this.#releases.release(operation.to, renamed, this.#manager);
         return this.#deploy(this.#stack, operation.prune);
+      }
       case "volume rm": {
         const names = mountsOf(name, inFile).flatMap(({ Source }) => Source?.replace("{{.Task.Slot}}", "1") ?? []);
         for (const host of this.#cluster.hosts) await this.#deleteVolumes(host, this.#unused(host, names));
@@ -336,10 +338,7 @@ export class Operator {
         return chosen && this.call("POST", `/skein/v1/old-copies/${chosen}`);
       }
       case "release":
-        return this.call(
-          "POST",
-          `/skein/v1${path}/release?slot=${operation.slot ?? 1}&hold=${operation.hold ?? false}`,
-        );
+        return this.#release([`${fullName(name)}.${operation.slot ?? 1}`], operation.hold);
     }
     const { Spec, Version } = await this.call("GET", path);
     if (operation.do === "run a job") {
@@ -367,6 +366,18 @@ export class Operator {
     }
     const rollback = operation.do === "rollback" ? "&rollback=previous" : "";
     return this.call("POST", `${path}/update?version=${Version.Index}${rollback}`, Spec);
+  }
+
+  /** If the swarm asks for further slots, the operator names them too. */
+  async #release(names: readonly string[], hold = false, mayRetry = true): Promise<unknown> {
+    const slots = names.map((name) => ({ service: name.split(".")[0], slot: Number(name.split(".")[1]) }));
+    try {
+      return await this.call("POST", `/skein/v1/slots/release?names=${names}`, { slots, hold });
+    } catch (error) {
+      const [, all] = /run 'skein service release ([\w. ]+)'$/.exec(String(error)) ?? [];
+      if (!all || !mayRetry) throw error;
+      return await this.#release(all.split(" "), hold, false);
+    }
   }
 
   /** As the CLI does: pins the tag to its digest if the registry tells it. */
@@ -398,7 +409,8 @@ export class Operator {
       const [, service, action] = /services\/app_(\w+)\/(move|release|repin)/.exec(remedy.url) ?? [];
       const operation = { do: remedy.url.includes("force=1") ? "release" : action, service, at: this.#cluster.now };
       if (action) this.history.push(operation as Operator["history"][number]);
-      return this.call(remedy.method, remedy.url);
+      const [, slot] = /release\?slot=(\d+)/.exec(remedy.url) ?? [];
+      return slot ? this.#release([`app_${service}.${slot}`]) : this.call(remedy.method, remedy.url);
     }
     const { ID, Spec, Version } = await this.call("GET", `/services/${"service" in remedy ? remedy.service : waiting}`);
     if (remedy.kind === "label") Spec.Labels[remedy.label] = remedy.value;
@@ -414,23 +426,24 @@ export class Operator {
   }
 
   /** As the stock client does, it prunes first. */
-  async #deploy(stack: StackFile = this.#stack, prune = false): Promise<void> {
-    this.deploys.emit(stack);
+  async #deploy(stack: StackFile = this.#stack, prune = false, gap?: number): Promise<void> {
     if (prune) await this.#removeAllBut(stack);
     const secret = { Name: SECRET, Labels: stackLabels, Data: btoa(`content ${this.#secret}`) };
     const old = await this.#find(`/secrets/${SECRET}`);
     await this.call("POST", old ? `/secrets/${old.ID}/update?version=${old.Version.Index}` : "/secrets/create", secret);
     const { ID } = await this.call("GET", `/secrets/${SECRET}`);
     const services = [...stack];
+    if (gap !== undefined) services.push(...services.splice(0, Math.floor(this.#cluster.random() * services.length)));
     for (const [name, definition] of this.#cluster.random() < 0.5 ? services : services.reverse()) {
       const headers = definition.image === "private" ? withAuth : {};
       const { image, label } = await this.#resolve(name, definition, headers);
       const spec = specOf(name, definition, image, { ID, Name: SECRET });
       const current = await this.#find(`/services/${spec.Name}`);
-      Object.assign(spec.Labels, label, peersLabel(name, stack));
+      Object.assign(spec.Labels, label);
       Object.assign(spec.TaskTemplate, { ForceUpdate: current?.Spec.TaskTemplate.ForceUpdate });
       const url = current ? `/services/${current.ID}/update?version=${current.Version.Index}` : "/services/create";
       await this.tolerate(this.call("POST", url, spec, headers));
+      if (gap) await sleep(this.#cluster.time, gap * 1000);
     }
   }
 

@@ -9,7 +9,13 @@ export type ServiceOperation = { readonly service: ServiceName } & (
   | { readonly do: "change the volume" | "rebuild and deploy" | "rebuild and update --image" | "build without pushing" }
   | { readonly do: "update --force" | "rollback" | "remove" | "pin" | "unpin" }
   /** In the stack file, which is then deployed. */
-  | { readonly do: "rename"; readonly to: ServiceName; readonly prune?: boolean; readonly changesVariable?: boolean }
+  | {
+      readonly do: "rename";
+      readonly to: ServiceName;
+      readonly prune?: boolean;
+      readonly changesVariable?: boolean;
+      readonly changesImage?: boolean;
+    }
   /** Of the volumes that the service has in the stack file, on every host on which no container uses them. */
   | { readonly do: "volume rm" }
   | { readonly do: "release"; readonly slot?: number; readonly hold?: boolean }
@@ -39,7 +45,8 @@ export type Operation =
   | { readonly do: "rejoin"; readonly host: string; readonly announced?: boolean }
   /** A worker rejoins with copies of this host's volumes. */
   | { readonly do: "clone"; readonly host: string }
-  | { readonly do: "deploy" | "deploy the first file"; readonly prune?: boolean }
+  /** With `gap`, the services come in any order, that many seconds apart. */
+  | { readonly do: "deploy" | "deploy the first file"; readonly prune?: boolean; readonly gap?: number }
   /** Uses one of the commands or labels that a waiting task names. */
   | { readonly do: "follow the advice"; readonly choice?: number }
   | { readonly do: "stack rm" | "cancel the move" | "edit all and deploy" | "change the secret and deploy" }

@@ -1,8 +1,9 @@
 /** Services as a user describes them, their Engine API specs, and what their containers do. */
 
+import { RUNS_SERVER } from "../fakes/databases.ts";
 import { WRITES_NOTHING } from "../fakes/disk.ts";
 import { SHARED_DEVICE } from "../fakes/engine.ts";
-import { EXTERNAL_VOLUME, PLUGIN, type Program } from "../fakes/machine.ts";
+import { EXTERNAL_VOLUME, LOCAL_DISK, PLUGIN, type Program } from "../fakes/machine.ts";
 import { REGISTRY } from "../fakes/registry.ts";
 
 export const STACK = "app";
@@ -35,6 +36,8 @@ export const mounts = {
   "anonymous volume": () => volume(""),
   "image's volume": () => undefined,
   directory: (name: string) => bind(`/srv/${name}`),
+  "local directory": (name: string) => bind(`${LOCAL_DISK}${name}`),
+  "shared directory": () => bind(`${LOCAL_DISK}project`),
   "directory of one node": () => bind(special.path),
   file: (name: string) => bind(`/srv/${name}.db`),
   "read-only parent": () => bind("/srv", { ReadOnly: true }),
@@ -126,6 +129,8 @@ export interface Definition extends Rollout {
   /** It ignores SIGTERM, and has this many seconds of grace. */
   readonly grace?: number;
   readonly mount?: keyof typeof mounts;
+  /** It runs a database server on that mount, from the server's usual image or from one of another name. */
+  readonly database?: "usual image" | "own image";
   readonly secondMount?: "static files" | "read-only static files";
   /** Beside that mount, it reads the path that only one node has. */
   readonly readsHostPath?: boolean;
@@ -156,6 +161,9 @@ export interface Definition extends Rollout {
   /** By default, a service with `stay` counts as one of `skein deploy`, whose replicas share their volumes. */
   readonly fromCompose?: boolean;
   readonly multipleWriters?: boolean;
+  /** Only the observer sets these: it keeps an anonymous volume; its directory is pinned without a database. */
+  readonly keepsVolume?: boolean;
+  readonly isLoose?: boolean;
   readonly replicaVolumes?: "separate";
   /** It was renamed in the stack file, and has kept the image and the volumes of that service. */
   readonly formerly?: ServiceName;
@@ -180,16 +188,6 @@ export const isComposed = ({ fromCompose, stay }: Definition): boolean => fromCo
 export const mountsOf = (name: ServiceName, { mount, secondMount, formerly = name }: Definition) =>
   [mount, secondMount].flatMap((kind) => (kind && mounts[kind](formerly)) ?? []) as { Source?: string }[];
 
-/** `skein deploy` names the other services of the file that mount one of the service's volumes. */
-export function peersLabel(name: ServiceName, file: ReadonlyMap<ServiceName, Definition>): Record<string, string> {
-  const volumesOf = (service: ServiceName) =>
-    mountsOf(service, file.get(service) ?? {}).flatMap(({ Source = "" }) => (/^\w/.test(Source) ? Source : []));
-  const peers = [...file.keys()].filter(
-    (other) => other !== name && volumesOf(other).some((volume) => volumesOf(name).includes(volume)),
-  );
-  return peers.length > 0 && isComposed(file.get(name) ?? {}) ? { "skein.volume.peers": peers.join() } : {};
-}
-
 const plainVolumes: Definition["mount"][] = ["volume", "volume per slot", "shared volume", "static files"];
 
 /** Whether the service is pinned without a label. */
@@ -200,26 +198,30 @@ const pinnedForWriting: Definition["mount"][] = [
   "external volume",
   "plugin",
   "directory",
+  "local directory",
+  "shared directory",
   "directory of one node",
   "file",
 ];
 
 /** Whether the service is pinned to storage that it writes to, and has not declared several writers safe. */
 export const hasSingleWriter = (definition: Definition): boolean =>
-  definition.stay === true &&
-  !definition.multipleWriters &&
-  !isGlobal(definition) &&
-  (writesPlainVolume(definition) || pinnedForWriting.includes(definition.mount));
+  definition.keepsVolume === true ||
+  (definition.stay === true &&
+    !definition.multipleWriters &&
+    !isGlobal(definition) &&
+    (writesPlainVolume(definition) || (pinnedForWriting.includes(definition.mount) && !definition.isLoose)));
 
 export const prerequisiteOf = (name: string, { after }: Definition): ServiceName | undefined =>
   after ? serviceNames[serviceNames.indexOf(name as ServiceName) - 1] : undefined;
 
 export function imageName(service: ServiceName, definition: Definition): string {
   const { image = "public", mistyped, twin, formerly: name = service } = definition;
-  if (twin) return `${REGISTRY}/a:${name}`;
+  const server = definition.database === "usual image" ? "/postgres" : "";
+  if (twin) return `${REGISTRY}/a${server}:${name}`;
   const tag = mistyped ? MISTYPED_TAG : "latest";
-  if (image === "built on a manager") return `${name}:${tag}`;
-  return `${REGISTRY}/${image === "private" || image === "pulled on a manager" ? "private/" : ""}${name}:${tag}`;
+  if (image === "built on a manager") return `${name}${server}:${tag}`;
+  return `${REGISTRY}/${image === "private" || image === "pulled on a manager" ? "private/" : ""}${name}${server}:${tag}`;
 }
 
 const nanoseconds = (seconds: number | undefined) => seconds && seconds * SECOND_NS;
@@ -278,7 +280,11 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
       ContainerSpec: {
         Image,
         Args: definition.serves ? [program, definition.serves] : [program],
-        Env: [`RELEASE=${definition.release ?? 0}`, ...(definition.neverListens ? [NEVER_LISTENS] : [])],
+        Env: [
+          `RELEASE=${definition.release ?? 0}`,
+          ...(definition.neverListens ? [NEVER_LISTENS] : []),
+          ...(definition.database ? [RUNS_SERVER] : []),
+        ],
         Mounts: Mounts.length > 0 && definition.readsHostPath ? [...Mounts, hostPath] : Mounts,
         StopGracePeriod: nanoseconds(grace),
         ...(definition.healthCheck && { Healthcheck: { Test: ["CMD", "check"] } }),

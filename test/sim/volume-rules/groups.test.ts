@@ -85,6 +85,27 @@ inAnyOrder(
   },
 );
 
+for (const [name, a] of Object.entries({
+  "has files": joinedByReader.a,
+  "is older and empty": { mount: "read-only volume", stay: true },
+} as const)) {
+  script(
+    `a volume that never had files follows a group that ${name}`,
+    { a, b: { replicas: 0 }, c: { replicas: 0 } },
+    async (world) => {
+      await world.play({
+        do: "edit and deploy",
+        service: "b",
+        change: { mount: "read-only static files", stay: true, replicas: 1 },
+      });
+      const home = world.homeOf("a");
+      assert.notEqual(world.homeOf("b"), home);
+      await world.play({ do: "edit and deploy", service: "c", change: { ...site.a, replicas: 2 }, wait: 40 });
+      assert.equal(commonNode(world), home);
+    },
+  );
+}
+
 script("replicas that are in no group spread", { a: { mount: "volume", replicas: 3 } }, async (world) => {
   assert.equal(new Set(world.nodesOf("a")).size, 3);
 });

@@ -3,7 +3,9 @@ import assert from "node:assert/strict";
 import { isUp } from "../invariants/observer.ts";
 import type { Step } from "../scenario/types.ts";
 import type { Definition } from "../scenario/workload.ts";
-import { later, type ScriptedWorld, script } from "./script.ts";
+import { type ScriptedWorld, script } from "./script.ts";
+
+const later = { do: "back up", wait: 125 } as const;
 
 const database = { mount: "volume" } as const;
 const redeploy: Step[] = [{ do: "stack rm", wait: 4 }, { do: "deploy" }];

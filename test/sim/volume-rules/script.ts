@@ -9,9 +9,6 @@ import { fullName, type ServiceName } from "../scenario/workload.ts";
 import { settle, take } from "../simulate.ts";
 import { SimWorld } from "../world.ts";
 
-/** Ends the two minutes in which a stack's new services count as its first file. */
-export const later: Step = { do: "back up", wait: 125 };
-
 export class ScriptedWorld extends SimWorld {
   async play(...steps: Step[]): Promise<void> {
     for (const step of steps) await take(this, step);

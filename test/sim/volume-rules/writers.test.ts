@@ -1,15 +1,15 @@
-/** A program has one writer on a volume, and one replica stays one. */
+/** A database has one writer, and its one replica stays one. Everything else shares. */
 import assert from "node:assert/strict";
+import { publicStacks } from "../scenario/databases.ts";
 import type { Step } from "../scenario/types.ts";
-import type { Definition } from "../scenario/workload.ts";
-import { later, script } from "./script.ts";
+import { type Definition, serviceNames } from "../scenario/workload.ts";
+import { script } from "./script.ts";
 
-const database = { mount: "shared volume" } as const;
-const role = (release: number): Definition => ({ ...database, twin: true, release });
+const database = { mount: "shared volume", database: "own image" } as const;
 const rename = { do: "rename", service: "a", to: "b" } as const;
 
-for (const changesVariable of [false, true]) {
-  const variant = changesVariable ? " with another variable" : "";
+for (const changesImage of [false, true]) {
+  const variant = changesImage ? " with another image" : "";
 
   script(
     `a database that is renamed${variant} waits until the old one is removed, which then waits in turn`,
@@ -17,8 +17,7 @@ for (const changesVariable of [false, true]) {
     async (world) => {
       const home = world.homeOf("a");
       await world.play(
-        later,
-        { ...rename, changesVariable, wait: 180 },
+        { ...rename, changesVariable: true, changesImage, wait: 180 },
         { fault: "power loss", host: home, seconds: 45, wait: 70 },
       );
       assert.match(world.shown("b"), /^waiting for service app_a/);
@@ -35,7 +34,7 @@ for (const changesVariable of [false, true]) {
     { a: database },
     async (world) => {
       const home = world.homeOf("a");
-      await world.play(later, { ...rename, changesVariable, prune: true });
+      await world.play({ ...rename, changesVariable: true, changesImage, prune: true });
       assert.deepEqual(world.nodesOf("a", "b"), [home]);
       await world.play({ do: "deploy the first file" });
       assert.match(world.shown("a"), /^waiting for service app_b/);
@@ -70,41 +69,61 @@ script(
   },
 );
 
+const removeVolumes = serviceNames.map((service): Step => ({ do: "volume rm", service, wait: 1 }));
+
+for (const [shape, { a, b, c }] of Object.entries(publicStacks)) {
+  for (const gap of [0, 5]) {
+    script(
+      `nothing waits in ${shape}, with services ${gap} s apart`,
+      { a, b, c: { ...c, replicas: 0 } },
+      async (world) => {
+        const isWhole = (workers: number) =>
+          assert.deepEqual(
+            [world.nodesOf("a", "b", "c").length, world.shown("a") + world.shown("c")],
+            [2 + workers, ""],
+          );
+        await world.play({ do: "stack rm" }, ...removeVolumes, { do: "deploy", gap });
+        await world.play({ do: "edit and deploy", service: "c", change: { replicas: 1 }, wait: 30 });
+        isWhole(1);
+        await world.play({ do: "edit and deploy", service: "c", change: { replicas: 3 }, wait: 30 });
+        isWhole(3);
+        await world.play({ do: "stack rm" }, { do: "deploy", gap });
+        isWhole(3);
+      },
+    );
+  }
+}
+
 script(
-  "roles that differ only in variables start together, also after the stack's removal",
-  { a: database, b: role(1), c: role(2) },
+  "the node holds a second server that was placed before the first was seen, and the managers take it back",
+  { a: database, b: { ...database, download: 5 } },
   async (world) => {
-    const all = Array(3).fill(world.homeOf("a"));
-    assert.deepEqual(world.nodesOf("a", "b", "c"), all);
-    assert.match(world.warnings, /app_[abc] .*app_[abc]/);
-    await world.play(later, { do: "stack rm" }, { do: "deploy" }, { do: "edit all and deploy", wait: 30 });
-    assert.deepEqual(world.nodesOf("a", "b", "c"), all);
+    assert.match(world.cluster.log.join("\n"), /app_b.* waiting for app_a\.1, which runs PostgreSQL/);
+    await world.play({ fault: "container crash", host: "a" });
+    assert.deepEqual([world.nodesOf("a").length, world.nodesOf("b")], [1, []]);
+    assert.match(world.shown("b"), /^waiting for service app_a/);
   },
 );
 
-for (const fromCompose of [false, true]) {
-  const outcome = fromCompose ? "starts under skein deploy" : "waits under the stock client";
-  const a = { ...database, fromCompose };
-
-  script(`a role that is added later ${outcome}`, { a, b: { ...role(1), fromCompose, replicas: 0 } }, async (world) => {
-    await world.play(later, { do: "edit and deploy", service: "b", change: { replicas: 1 } });
-    assert.equal(world.nodesOf("a", "b").length, fromCompose ? 2 : 1);
-  });
-
-  script(`an identical copy ${outcome}`, { a, b: { ...a, twin: true } }, async (world) => {
-    assert.equal(world.nodesOf("a", "b").length, fromCompose ? 2 : 1);
-  });
-}
-
-for (const [name, b] of Object.entries({
-  "another program": database,
-  "an unpinned service": { ...role(0), stay: false },
-})) {
-  script(`${name} does not wait`, { a: database, b: { ...b, replicas: 0 } }, async (world) => {
-    await world.play(later, { do: "scale", service: "b", replicas: 1 });
+script(
+  "a slot that has run beside the database without a server never waits",
+  { a: { ...database, replicas: 0 }, b: { mount: "shared volume" } },
+  async (world) => {
+    await world.play({ do: "scale", service: "a", replicas: 1 }, { do: "update --force", service: "b" });
     assert.equal(world.nodesOf("a", "b").length, 2);
-  });
-}
+    await world.play({ do: "stack rm" }, { do: "edit and deploy", service: "a", change: { replicas: 1 } });
+    assert.equal(world.nodesOf("a", "b").length, 2);
+  },
+);
+
+script(
+  "an unpinned service does not wait",
+  { a: database, b: { ...database, twin: true, stay: false } },
+  async (world) => {
+    await world.play({ do: "scale", service: "b", replicas: 3 });
+    assert.equal(world.nodesOf("b").length, 3);
+  },
+);
 
 for (const fromCompose of [false, true]) {
   script(
@@ -127,7 +146,7 @@ const growths: [Definition, Definition, number][] = [
   [database, { replicaVolumes: "separate" }, 3],
   [database, { maxPerNode: 1 }, 3],
   [database, { multipleWriters: true }, 1],
-  [{ mount: "volume per slot" }, {}, 3],
+  [{ ...database, mount: "volume per slot" }, {}, 3],
   [{ ...database, replicas: 2 }, {}, 3],
 ];
 for (const [a, change, nodes] of growths) {

@@ -74,7 +74,7 @@ const waits: [string, (world: World) => Promise<Service>, RegExp, { isMigrated: 
 
 for (const [what, begin, remedy, store] of waits) {
   test(`${what} waits, and names its remedy`, async (t) => {
-    const world = await swarm(t, store);
+    const world = await swarm(t, { image: "postgres", ...store });
     const { id } = await begin(world);
     await world.run(60_000);
     const { control, clock } = world;

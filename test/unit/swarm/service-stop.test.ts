@@ -138,9 +138,10 @@ test("start runs a finished script or job again, and leaves running tasks alone"
 test("a stopped service keeps its node, and its twin keeps waiting", async (t) => {
   const world = await observed(t);
   const shared = container({ mounts: [{ type: Mount_Type.VOLUME, source: "data", target: "/data" }] });
-  const db = await world.deploy("db", 1, shared, STAY);
+  const labels = { ...STAY, "skein.placement.writers": "single" };
+  const db = await world.deploy("db", 1, shared, labels);
   await world.grow();
-  const twin = await world.deploy("twin", 1, shared, STAY);
+  const twin = await world.deploy("twin", 1, shared, labels);
   await world.control.stopService(db.id);
   await world.run(120_000);
   assert.equal(world.running(twin.id).length, 0);

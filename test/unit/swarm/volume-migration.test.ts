@@ -6,11 +6,11 @@ import { NodeSchema, type Service, TwinPairSchema, VolumePinSchema } from "#prot
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { hasPinRecords, writePins } from "../../../src/swarm/manager/deciding/data/pins/records.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
-import { force, type Options, scale, swarm, UNPINNED, volume } from "./support/stateful.ts";
+import { databaseSwarm, force, type Options, scale, UNPINNED, volume } from "./support/stateful.ts";
 
 /** A swarm with one manager of 0.6, under which services without a label have no pin. */
 async function mixedSwarm(t: TestContext) {
-  const world = await swarm(t, { isMigrated: false });
+  const world = await databaseSwarm(t, { isMigrated: false });
   const spec = { availability: NodeSpec_Availability.DRAIN };
   const old = create(NodeSchema, { id: "old", spec, description: { hostname: "old" }, managerStatus: { raftId: 2n } });
   await world.store.update((tx) => void tx.create("node", old));

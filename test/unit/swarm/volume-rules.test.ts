@@ -18,6 +18,7 @@ import { encode, versionOf } from "../../../src/swarm/store/objects.ts";
 import {
   bind,
   constrain,
+  databaseSwarm,
   force,
   MULTIPLE,
   nfs,
@@ -25,12 +26,11 @@ import {
   SEPARATE,
   STAY,
   scale,
-  swarm,
   UNPINNED,
   volume,
 } from "./support/stateful.ts";
 
-type World = Awaited<ReturnType<typeof swarm>>;
+type World = Awaited<ReturnType<typeof databaseSwarm>>;
 const STACK = { "com.docker.stack.namespace": "shop" };
 const label = (labels: object) => (spec: ServiceSpec) => void Object.assign(spec.annotations?.labels ?? {}, labels);
 const runningOn = (world: World, ...services: Service[]) =>
@@ -53,7 +53,7 @@ async function deployStack(world: World, ...file: Options[]) {
 }
 
 test("only a plain volume that the service writes pins it", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const withOptions = { ...volume("o"), volumeOptions: { driverConfig: { options: { device: "/mnt", o: "bind" } } } };
   const plugin = { ...volume("p"), volumeOptions: { driverConfig: { name: "rexray" } } };
   const others: Options[] = [
@@ -64,7 +64,7 @@ test("only a plain volume that the service writes pins it", async (t) => {
     { labels: UNPINNED },
   ];
   for (const [at, options] of others.entries())
-    assert.deepEqual(origins(world, await world.deploy({ name: `s${at}`, ...options })), [], `s${at}`);
+    assert.deepEqual(origins(world, await world.deploy({ name: `s${at}`, image: "app", ...options })), [], `s${at}`);
   const db = await world.deploy({ mounts: [volume("own"), bind] });
   assert.deepEqual([origins(world, db), world.control.pins().map(({ source }) => source)], [["default"], ["own"]]);
   const { nodeId } = world.task(db);
@@ -84,7 +84,7 @@ test("only a plain volume that the service writes pins it", async (t) => {
 });
 
 test("the commands override the label, and outlast the service", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const db = await world.deploy({ labels: STAY });
   await world.control.unpinService(db.id);
   assert.deepEqual(origins(world, db), []);
@@ -97,7 +97,7 @@ test("the commands override the label, and outlast the service", async (t) => {
 });
 
 test("a volume that a node has with options is shared storage, which pins nothing and delays no task", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const first = await world.deploy();
   const second = await world.deploy({ name: "copy" });
   await world.store.update((tx) => recordVolumesWithOptions(tx, first.id, ["data"], 0));
@@ -113,13 +113,21 @@ const site: Options[] = [
 ];
 for (const order of ["012", "021", "102", "120", "201", "210"]) {
   test(`a group shares one node and is released together, if it is created in the order ${order}`, async (t) => {
-    const world = await swarm(t);
+    const world = await databaseSwarm(t);
     const services = await deployStack(world, ...[...order].map((at) => site[Number(at)] as Options));
     const nodes = runningOn(world, ...services);
     assert.deepEqual([nodes.length, new Set(nodes).size], [5, 1]);
     await world.lose(nodes[0] as string, 60_000);
     assert.deepEqual(runningOn(world, ...services), []);
-    await world.control.releaseSlots([{ serviceId: (services[0] as Service).id, slot: 1n }]);
+    const slotsOf = (...names: string[]) =>
+      names.map((name) => ({ serviceId: world.control.named("service", name)?.id ?? "", slot: 1n }));
+    const before = world.control.pins();
+    await assert.rejects(
+      world.control.releaseSlots(slotsOf("web")),
+      /give up volume static of worker\.1.*'skein service release web\.1 worker\.1'$/,
+    );
+    assert.deepEqual(world.control.previewRelease(slotsOf("web", "nginx")), before);
+    await world.control.releaseSlots(slotsOf("web", "nginx"));
     await world.run(5_000);
     const moved = runningOn(world, ...services);
     assert.deepEqual([moved.length, new Set(moved).size], [5, 1]);
@@ -127,7 +135,7 @@ for (const order of ["012", "021", "102", "120", "201", "210"]) {
 }
 
 test("members of a cluster get their own volumes, and none joins another's after a release", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const member = (n: number) => ({ name: `etcd${n}`, env: [`N=${n}`], constraints: [`node.id==n${n}`] });
   const [first, second] = (await deployStack(world, member(1), member(2))) as [Service, Service];
   await world.run(600_000);
@@ -153,7 +161,7 @@ const endings: [string, (world: World, db: Service, renamed: Service) => Promise
 ];
 for (const [how, end, count] of endings) {
   test(`a renamed database with another variable waits until the old one ${how}`, async (t) => {
-    const world = await swarm(t);
+    const world = await databaseSwarm(t);
     const [db] = (await deployStack(world, {})) as [Service];
     const { nodeId } = world.task(db);
     await world.run(125_000);
@@ -174,7 +182,7 @@ for (const [how, end, count] of endings) {
 }
 
 test("the old stack file does not bring a second writer back", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const db = await world.deploy();
   world.stopMs = 10_000;
   await world.control.removeService(db.id);
@@ -186,34 +194,67 @@ test("the old stack file does not bring a second writer back", async (t) => {
   assert.deepEqual([runningOn(world, renamed).length, runningOn(world, old).length], [1, 0]);
 });
 
-test("roles of one file do not wait for each other, also after the stack was removed; a later one does", async (t) => {
-  const world = await swarm(t);
-  const role = (name: string, rest = {}) => ({ name, env: [`MODE=${name}`], ...rest });
-  const roles = await deployStack(world, role("api"), role("worker"));
-  assert.equal(runningOn(world, ...roles).length, 2);
-  assert.match(world.control.writerWarnings(undefined, roles[1] as Service).join(), /can start beside api/);
+test("programs that are no database share a volume, in any order and with any number of replicas", async (t) => {
+  const world = await databaseSwarm(t);
+  const role = (name: string, replicas = 1) => ({ name, image: "app", replicas });
+  const [app] = (await deployStack(world, role("app"))) as [Service];
   await world.run(600_000);
-  await remove(world, ...roles);
-  assert.equal(runningOn(world, ...(await deployStack(world, role("worker"), role("api")))).length, 2);
-
-  const other = { mounts: [volume("other")] };
-  const [app, copy] = await deployStack(world, role("app", other), role("app", { ...other, name: "copy" }));
-  assert.match(errors(world, copy as Service), /^waiting for service app/);
-  await world.run(125_000);
-  const [late] = await deployStack(world, role("late", other));
-  assert.match(errors(world, late as Service), /^waiting for service app/);
-  const [peer] = await deployStack(world, role("peer", { ...other, labels: { "skein.volume.peers": "/app" } }));
-  assert.equal(runningOn(world, app as Service, peer as Service).length, 2);
+  const [worker] = (await deployStack(world, role("worker"))) as [Service];
+  for (const service of [app, worker]) await world.update(service, scale(3n));
+  const nodes = Array(6).fill(world.task(app).nodeId);
+  assert.deepEqual(runningOn(world, app, worker), nodes);
+  await remove(world, app, worker);
+  const again = [...(await deployStack(world, role("cron", 3))), ...(await deployStack(world, role("app", 3)))];
+  assert.deepEqual(runningOn(world, ...again), nodes);
 });
 
-test("another program is admitted, and so is a service that was pinned while it ran", async (t) => {
-  const world = await swarm(t);
+test("a further replica of another program joins the first", async (t) => {
+  const world = await databaseSwarm(t);
+  const app = await world.deploy({ image: "app" });
+  await world.update(app, scale(3n));
+  assert.deepEqual(runningOn(world, app), Array(3).fill(world.task(app).nodeId));
+});
+
+test("a sidecar waits only at the database's path, and a service that was pinned while it ran never does", async (t) => {
+  const world = await databaseSwarm(t);
   const db = await world.deploy({ constraints: ["node.id==n1"] });
-  const helper = await world.deploy({ name: "dump", image: "dump" });
+  const dump = await world.deploy({ name: "dump", image: "dump", mounts: [{ ...volume(), target: "/source" }] });
+  const sidecar = await world.deploy({ name: "sidecar", image: "dump" });
+  const moved = await world.deploy({ name: "moved", mounts: [{ ...volume(), target: "/pgdata" }] });
   const copy = await world.deploy({ name: "copy", labels: UNPINNED, constraints: ["node.id==n1"] });
   await world.control.pinService(copy.id);
-  for (const one of [db, copy]) await world.update(one, force);
-  assert.deepEqual(runningOn(world, db, helper, copy), ["n1", "n1", "n1"]);
+  for (const service of [db, copy]) await world.update(service, force);
+  assert.deepEqual(runningOn(world, db, dump, copy), ["n1", "n1", "n1"]);
+  for (const service of [sidecar, moved]) assert.match(errors(world, service), /^waiting for service db/);
+});
+
+test("the label declares a database in any image, and another subpath is another database", async (t) => {
+  const world = await databaseSwarm(t);
+  const inSubpath = (subpath: string) => ({ image: "app", mounts: [{ ...volume(), volumeOptions: { subpath } }] });
+  const app = await world.deploy({ name: "app", ...inSubpath("a") });
+  await world.update(app, label({ "skein.placement.writers": "single" }));
+  await world.update(app, scale(2n));
+  const renamed = await world.deploy({ name: "renamed", ...inSubpath("a"), image: "other" });
+  const beside = await world.deploy({ name: "beside", ...inSubpath("b") });
+  assert.deepEqual(
+    [app, renamed, beside].map((service) => runningOn(world, service).length),
+    [1, 0, 1],
+  );
+  assert.match(errors(world, app), /only one replica on the database in volume data/);
+});
+
+test("a replica that still shares a volume keeps its version under `separate`, until it is released", async (t) => {
+  const world = await databaseSwarm(t);
+  const app = await world.deploy({ image: "app", replicas: 2, labels: { "skein.replica.volumes": "shared" } });
+  const home = world.task(app).nodeId;
+  await world.update(app, (spec) => [label(SEPARATE), force].forEach((change) => void change(spec)));
+  await world.run(30_000);
+  assert.deepEqual(runningOn(world, app), [home, home]);
+  for (const text of [errors(world, app), world.control.scalingWait(world.control.service(app.id) as Service) ?? ""])
+    assert.match(text, /db\.2 shares volume data with db\.1.*'skein service release db\.2'/);
+  await world.control.releaseSlots([{ serviceId: app.id, slot: 2n }]);
+  await world.run(30_000);
+  assert.deepEqual([new Set(runningOn(world, app)).size, world.task(app).nodeId], [2, home]);
 });
 
 const scalings: [string, Options, object, number, number][] = [
@@ -223,7 +264,8 @@ const scalings: [string, Options, object, number, number][] = [
   ["share the first one's volume if several writers are safe", {}, MULTIPLE, 4, 1],
   ["spread with one replica for each node", { maxReplicas: 1n }, {}, 3, 3],
   ["spread with the slot in the volume's name", { mounts: [volume("data-{{.Task.Slot}}")] }, {}, 4, 3],
-  ["wait if only one of the names has the slot", { mounts: [volume("own-{{.Task.Slot}}"), volume()] }, {}, 1, 1],
+  ["spread if they also share another volume", { mounts: [volume("own-{{.Task.Slot}}"), volume("backups")] }, {}, 4, 3],
+  ["wait if only another volume has the slot", { mounts: [volume("logs-{{.Task.Slot}}"), volume()] }, {}, 1, 1],
   [
     "wait for a bind mount beside a derived volume",
     { labels: STAY, mounts: [bind, volume('{{if eq .Task.Slot "1"}}a{{else}}b{{.Task.Slot}}{{end}}')] },
@@ -231,11 +273,11 @@ const scalings: [string, Options, object, number, number][] = [
     1,
     1,
   ],
-  ["start if there have been several", { replicas: 2 }, {}, 4, 3],
+  ["spread, one to a node, if there have been several", { replicas: 2 }, {}, 3, 3],
 ];
 for (const [what, options, labels, tasks, nodes] of scalings) {
   test(`further replicas ${what}`, async (t) => {
-    const world = await swarm(t);
+    const world = await databaseSwarm(t);
     const db = await world.deploy(options);
     const { id } = world.task(db);
     await world.update(db, scale(4n));
@@ -248,7 +290,7 @@ for (const [what, options, labels, tasks, nodes] of scalings) {
 }
 
 test("a database stays single through a new deploy, also under another name", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   let db = await world.deploy();
   const home = runningOn(world, db);
   for (const name of ["db", "postgres"]) {
@@ -259,7 +301,7 @@ test("a database stays single through a new deploy, also under another name", as
 });
 
 test("a replica that is not the first slot keeps its data through scaling and a new deploy", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const db = await world.deploy({ replicas: 2, labels: UNPINNED });
   const [lost = "", home] = world.nodesOf(db);
   await world.lose(lost, 1_000);
@@ -273,7 +315,7 @@ test("a replica that is not the first slot keeps its data through scaling and a 
 });
 
 test("the records of a volume end when it is deleted without a service, or with its node", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const db = await world.deploy();
   const { nodeId } = world.task(db);
   const deleted = create(DeletedVolumeSchema, { name: "data", checkId: world.task(db).id, generation: 1 });
@@ -295,7 +337,7 @@ test("the records of a volume end when it is deleted without a service, or with 
 
 test("a deploy writes as much with 5,000 pins as with 50", async (t) => {
   const written = async (length: number) => {
-    const world = await swarm(t);
+    const world = await databaseSwarm(t);
     const pins = Array.from({ length }, (_, n) =>
       create(VolumePinSchema, { source: `v${n}`, serviceName: "old", nodeId: "n1" }),
     );
@@ -311,13 +353,13 @@ test("a deploy writes as much with 5,000 pins as with 50", async (t) => {
 });
 
 test("a client can ask beforehand whether further replicas would wait, also for a removed service", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const wouldWait = ({ id, spec }: Service) => {
     const scaled = { ...spec, mode: { case: "replicated", value: { replicas: 2n } } } as ServiceSpec;
     return world.control.scalingWait({ ...(world.control.service(id) ?? create(ServiceSchema)), spec: scaled });
   };
   const adopted = volume(volumePerSlot("derived", [[1, "0abc".repeat(16)]]));
-  assert.equal(wouldWait(await world.deploy({ name: "cache", mounts: [adopted] })), undefined);
+  assert.equal(wouldWait(await world.deploy({ name: "cache", image: "app", mounts: [adopted] })), undefined);
   const bySlot = await world.deploy({
     name: "member",
     mounts: [volume("own-{{.Task.Slot}}"), { ...adopted, target: "/more" }],
@@ -327,9 +369,9 @@ test("a client can ask beforehand whether further replicas would wait, also for 
   const db = await world.deploy();
   assert.match(wouldWait(db) ?? "", /volumes=separate.*writers=multiple/);
   const renamed = { id: "", spec: { ...db.spec, annotations: { ...db.spec?.annotations, name: "postgres" } } };
-  assert.match(wouldWait(renamed as Service) ?? "", /only one replica on volume data/);
+  assert.match(wouldWait(renamed as Service) ?? "", /only one replica on the database in volume data/);
   await remove(world, db);
-  assert.match(wouldWait(db) ?? "", /only one replica on volume data/);
+  assert.match(wouldWait(db) ?? "", /only one replica on the database in volume data/);
   const again = await world.deploy();
   await world.control.pinService(again.id, true);
   await remove(world, again);
@@ -337,7 +379,7 @@ test("a client can ask beforehand whether further replicas would wait, also for 
 });
 
 test("a task's assignment lists which of its volumes have a pin, also after unpin", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const db = await world.deploy();
   assert.deepEqual(world.task(db).pinnedVolumes, ["data"]);
   await world.control.unpinService(db.id);
@@ -348,7 +390,7 @@ test("a task's assignment lists which of its volumes have a pin, also after unpi
 });
 
 test("a first pin avoids a node from which a volume of that name has moved away", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   await world.store.update((tx) => {
     const node = structuredClone(tx.get("node", "n1"));
     assert.ok(node);
@@ -359,7 +401,7 @@ test("a first pin avoids a node from which a volume of that name has moved away"
 });
 
 test("replicas that each have their node get no warning when they lose the label that spread them", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const before = await world.deploy({ replicas: 2, labels: SEPARATE });
   await world.update(before, (spec) => void delete spec.annotations?.labels["skein.replica.volumes"]);
   assert.deepEqual(world.control.writerWarnings(before, world.control.service(before.id) as Service), []);
@@ -367,7 +409,7 @@ test("replicas that each have their node get no warning when they lose the label
 
 for (const isConstrained of [true, false]) {
   test(`two databases ${isConstrained ? "with" : "without"} constraints gain one volume in one deploy, and neither is left stopped`, async (t) => {
-    const world = await swarm(t, { fetchImage: async () => {} });
+    const world = await databaseSwarm(t, { fetchImage: async () => {} });
     const database = (name: string, node: string) =>
       world.deploy({
         name,
@@ -400,15 +442,15 @@ for (const isConstrained of [true, false]) {
 
 for (const [what, image] of [
   ["another node's volume", "app"],
-  ["another writer", "db"],
+  ["another writer", "postgres"],
 ] as const) {
   test(`a database whose update waits for ${what} restarts with its version, and is updated once the wait ends`, async (t) => {
-    const world = await swarm(t, { fetchImage: async () => {} });
+    const world = await databaseSwarm(t, { fetchImage: async () => {} });
     const other = await world.deploy({
       name: "app",
       image,
       mounts: [volume("uploads")],
-      constraints: image === "db" ? ["node.id==n1"] : ["node.id==n2"],
+      constraints: image === "postgres" ? ["node.id==n1"] : ["node.id==n2"],
     });
     await world.setNode("n2", { availability: NodeSpec_Availability.PAUSE });
     await world.setNode("n3", { availability: NodeSpec_Availability.PAUSE });
@@ -431,7 +473,7 @@ for (const [what, image] of [
 }
 
 test("pinning a pending slot records only the volumes that it has used", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const db = await world.deploy({ labels: UNPINNED, constraints: ["node.id==n1"] });
   await world.setNode("n1", { availability: NodeSpec_Availability.DRAIN });
   await world.update(db, (spec) => containerOf(spec.task)?.mounts.push(create(MountSchema, volume("uploads"))));
@@ -443,7 +485,7 @@ test("pinning a pending slot records only the volumes that it has used", async (
 });
 
 test("a pin that was turned off ends once its slot has started on another node", async (t) => {
-  const world = await swarm(t);
+  const world = await databaseSwarm(t);
   const db = await world.deploy();
   await world.update(db, label(UNPINNED));
   await world.update(db, force);

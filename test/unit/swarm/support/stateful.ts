@@ -15,6 +15,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { FetchImage } from "../../../../src/swarm/manager/deciding/orchestrator/fetching/image-fetches.ts";
 import { versionOf } from "../../../../src/swarm/store/objects.ts";
+import { RUNS_SERVER } from "../../../sim/fakes/databases.ts";
 import { createWorld, service } from "./world.ts";
 
 export const STAY = { "skein.placement.stay": "true" };
@@ -49,7 +50,11 @@ export interface Options {
 
 export async function swarm(
   t: TestContext,
-  { isMigrated = true, fetchImage }: { isMigrated?: boolean; fetchImage?: FetchImage } = {},
+  {
+    isMigrated = true,
+    fetchImage,
+    image = "db",
+  }: { isMigrated?: boolean; fetchImage?: FetchImage; image?: string } = {},
 ) {
   const world = await createWorld(undefined, fetchImage);
   t.after(() => world.close());
@@ -62,7 +67,14 @@ export async function swarm(
         service(replicas, {
           annotations: { name, labels },
           task: {
-            runtime: { case: "container", value: { image: task.image ?? "db", env: task.env ?? [], mounts } },
+            runtime: {
+              case: "container",
+              value: {
+                image: task.image ?? image,
+                env: [...(task.env ?? []), ...((task.image ?? image) === "postgres" ? [RUNS_SERVER] : [])],
+                mounts,
+              },
+            },
             placement: { constraints: task.constraints ?? [], maxReplicas: task.maxReplicas ?? 0n },
             ...(task.restart && { restart: task.restart }),
             ...(task.memoryBytes && { resources: { reservations: { memoryBytes: task.memoryBytes } } }),
@@ -108,6 +120,9 @@ export async function swarm(
     },
   });
 }
+
+/** Its services have a database's image, unless they name another. */
+export const databaseSwarm: typeof swarm = (t, options) => swarm(t, { image: "postgres", ...options });
 
 export const force = ({ task }: ServiceSpec) => {
   if (task) task.forceUpdate++;

@@ -9,6 +9,7 @@ import { planVolumeMove } from "./moves/plan.ts";
 import { beginReinstate } from "./moves/reinstate.ts";
 import { beginMove, cancelVolumeMove } from "./moves/transitions.ts";
 import { pinService, unpinService } from "./pins/commands.ts";
+import { withDirectories } from "./pins/directories.ts";
 import { allPins } from "./pins/records.ts";
 import { planRelease, releaseSlots } from "./pins/release.ts";
 import { inheritedCommands } from "./pins/remembered.ts";
@@ -33,10 +34,10 @@ type DataApi = Pick<
 
 export const dataApi = (store: ObjectStore, clock: Clock): DataApi => ({
   pins: () => allPins(store.view),
-  writerWarnings: (before, service) => writerWarnings(before, service, store.view),
+  writerWarnings: (before, service) => writerWarnings(before, withDirectories(service, store.view), store.view),
   scalingWait(service) {
     const inherited = store.view.get("service", service.id) ? {} : inheritedCommands(service, store.view);
-    return scalingWait({ ...service, ...inherited }, store.view);
+    return scalingWait(withDirectories({ ...service, ...inherited }, store.view), store.view);
   },
   pinService: async (id, multipleWriters) => {
     await store.update((tx) => pinService(tx, id, clock.now(), multipleWriters));

@@ -10,8 +10,8 @@ export {
   tasksKeptWithData,
 } from "./pins/excluded-data.ts";
 export { storeWithPins } from "./pins/in-place.ts";
-export { hasPinLabel, needsSingleWriter, stays } from "./pins/pinned.ts";
+export { hasPinLabel, keptVolumesOf, needsSingleWriter, stays } from "./pins/pinned.ts";
 export { precedingSlots } from "./pins/pins.ts";
 export { allPins, pinsChangedBy } from "./pins/records.ts";
-export { asPredecessor, followsDataTo, moveWarning } from "./placement/predecessor.ts";
 export { blockedUpdateWait } from "./placement/blocked-updates.ts";
+export { asPredecessor, followsDataTo, moveWarning } from "./placement/predecessor.ts";

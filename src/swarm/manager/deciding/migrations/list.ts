@@ -18,4 +18,10 @@ export const migrations: readonly Migration[] = [
     description: "pin the services that write to volumes, and list their writers",
     remaining: missingPinRecords,
   },
+  {
+    name: "databases",
+    description: "record the writers of databases in their pins, and drop the lists of admitted writers",
+    writesEarly: true,
+    remaining: () => [],
+  },
 ];

@@ -6,24 +6,24 @@ import { create, equals } from "@bufbuild/protobuf";
 import {
   PinRecordSchema,
   type Service,
+  VolumeMove_Phase,
   type VolumePin,
   type VolumeWriter,
   VolumeWriterSchema,
-  VolumeMove_Phase,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
+import { isOnNode, isScaledToZero } from "../../common/tasks.ts";
 import { pinnedAt } from "../data/copies/follow.ts";
 import { isHeldPin } from "../data/moves/access-site.ts";
 import { allMoves, slotKey } from "../data/moves/record.ts";
 import { yieldsToTwin } from "../data/pins/before-migration.ts";
 import { changedReaders } from "../data/pins/groups.ts";
 import { withSlotsPinned } from "../data/pins/in-place.ts";
-import { modelTask, plainVolumes, stays, staysByDefault } from "../data/pins/pinned.ts";
+import { modelTask, plainVolumes, slotModels, stays, staysByDefault } from "../data/pins/pinned.ts";
 import { pinsOfName, placeOfPin } from "../data/pins/pins.ts";
 import { allPins, pinRecordOf } from "../data/pins/records.ts";
-import { pinnedClaimsOf, slotModels } from "../data/writers/programs.ts";
-import { isOnNode, isScaledToZero } from "../../common/tasks.ts";
+import { listedPrograms } from "../data/pins/writer-lists.ts";
 import type { MigrationWrite } from "./types.ts";
 
 /** The services with what their tasks have reported, and with the readers of pinned volumes marked. */
@@ -86,7 +86,7 @@ function migratedWriters(services: readonly Service[], pins: ReadonlyMap<string,
     const serviceName = nameOf(service);
     const tasks = view.tasksOfService(service.id);
     const versions = [...slotModels(service), ...tasks.filter(isOnNode)];
-    for (const { source, program } of versions.flatMap((task) => pinnedClaimsOf(task, service))) {
+    for (const { source, program } of versions.flatMap((task) => listedPrograms(task, service))) {
       const writers = bySource.get(source) ?? [];
       const used = pins.get(source) ?? [];
       const own = used.filter((pin) => pin.serviceName === serviceName);

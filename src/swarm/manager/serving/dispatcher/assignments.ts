@@ -25,10 +25,11 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { StackChange } from "../../../../base/net/stack-names.ts";
 import { policyRevision } from "../../../policy/specs.ts";
 import { hasFeature } from "../../../specs/features.ts";
+import { visibleObject } from "../../../store/internal-secrets.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { versionOf } from "../../../store/objects.ts";
+import { withKeptVolumes } from "../../../volumes/storage.ts";
 import { dependenciesOf, isOver, isSkeinNode, stateOf } from "../../common/tasks.ts";
-import { visibleObject } from "../../../store/internal-secrets.ts";
 import type { PortWait } from "./port-waits.ts";
 import { SentStacks, type ServiceOfStack } from "./sent-stacks.ts";
 
@@ -39,7 +40,7 @@ function sameForAgent(a: Task, b: Task): boolean {
   if (a === b) return true;
   if (stateOf(b) <= TaskState.ASSIGNED && stateOf(a) !== stateOf(b)) return false;
   if (a.desiredState !== b.desiredState || a.nodeId !== b.nodeId) return false;
-  if (!isDeepStrictEqual(a.startCheck, b.startCheck)) return false;
+  if (!isDeepStrictEqual([a.startCheck, a.writerCheck], [b.startCheck, b.writerCheck])) return false;
   if (policyRevision(a.serviceAnnotations) !== policyRevision(b.serviceAnnotations)) return false;
   if (a.spec === b.spec && a.networks === b.networks && a.endpoint === b.endpoint && a.annotations === b.annotations) {
     return true;
@@ -179,7 +180,7 @@ export class AssignmentSet {
     if (portWait) this.#portWaits.set(id, portWait);
     else this.#portWaits.delete(id);
     if (!sent || hasNewNames || hasNewWait || !sameForAgent(sent, task)) {
-      const value = withKeptHostname(supportsIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task));
+      const value = withKeptValues(supportsIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task));
       const members = this.#namesGoTo(store) === "task" ? this.#stacks.membersFor(task) : [];
       const stackServices = members.map(({ name, aliases }) =>
         create(StackServiceSchema, { name, aliases: [...aliases] }),
@@ -243,11 +244,13 @@ function withoutIpv6(task: Task): Task {
   return { ...task, networks };
 }
 
-/** Puts a slot's kept host name into the spec, where the agents of Docker and of earlier versions find it too. */
-function withKeptHostname(task: Task): Task {
-  const { spec, keptHostname: hostname } = task;
-  if (hostname === "" || spec?.runtime.case !== "container") return task;
-  return { ...task, spec: { ...spec, runtime: { case: "container", value: { ...spec.runtime.value, hostname } } } };
+/** Puts what a slot keeps into the spec, where the agents of Docker and of earlier versions find it too. */
+function withKeptValues(task: Task): Task {
+  const { spec, keptHostname, keptVolumes } = task;
+  if ((keptHostname === "" && keptVolumes.length === 0) || spec?.runtime.case !== "container") return task;
+  const { value } = spec.runtime;
+  const kept = { hostname: keptHostname || value.hostname, mounts: withKeptVolumes(task, value.mounts) };
+  return { ...task, spec: { ...spec, runtime: { case: "container", value: { ...value, ...kept } } } };
 }
 
 const stackUpdate = ({ stack, id, entry }: StackChange) =>

@@ -13,10 +13,13 @@ import {
 import { swarmId } from "../../../../../base/id.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { KnownCopies, reportsCopies } from "../../../../volumes/copies.ts";
+import { isBindPath } from "../../../../volumes/storage.ts";
 import { isLost } from "../../../common/tasks.ts";
 import { pinnedAt } from "../copies/follow.ts";
-import { writePins, allPins } from "../pins/records.ts";
+import { placeOfPin } from "../pins/pins.ts";
+import { allPins, writePins } from "../pins/records.ts";
 import { isHeldPin } from "./access-site.ts";
+import { isMove } from "./record.ts";
 
 /** The pins of the data that the move takes along or replaces. */
 function pinsOfMove(move: VolumeMove, volume: string, pins: readonly VolumePin[]): VolumePin[] {
@@ -55,6 +58,13 @@ export function committed(tx: Transaction, move: VolumeMove): VolumeMove {
     }
     return create(VolumeIdentitySchema, { name, dataId, generation });
   });
+  // A directory without a database is not copied, and must not draw its slot back.
+  const places = new Set([...changed.keys()].map(placeOfPin));
+  places.add(placeOfPin({ nodeId: move.sourceNodeId, slot: move.slot, serviceName: move.serviceName }));
+  for (const pin of isMove(move) ? pins : []) {
+    if (!isBindPath(pin.source) || !places.has(placeOfPin(pin))) continue;
+    changed.set(pin, { ...pinnedAt(pin, move.targetNodeId, move.targetName), checkId: move.id, mounts: [] });
+  }
   writePins(
     tx,
     pins.map((pin) => changed.get(pin) ?? pin),

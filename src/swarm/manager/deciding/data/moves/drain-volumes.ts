@@ -5,9 +5,9 @@ import type { Reader } from "../../../../store/memory.ts";
 import { accessedVolumes, isAccessTask } from "../../../../volumes/access.ts";
 import type { DrainVolumes } from "../../../../volumes/move-views.ts";
 import { anonymousPaths, storageName } from "../../../../volumes/storage.ts";
-import { lastStarted } from "../../orchestrator/tasks/task.ts";
 import { isDesiredRunning, isGlobal, isOver } from "../../../common/tasks.ts";
-import { uncoveredStorage } from "../pins/pinned.ts";
+import { lastStarted } from "../../orchestrator/tasks/task.ts";
+import { looseDirectories, uncoveredStorage } from "../pins/pinned.ts";
 import { slotKey } from "./record.ts";
 import { pinCommandLine } from "./remedies.ts";
 
@@ -23,6 +23,7 @@ function leftBy(task: Task, service: Service): Omit<DrainVolumes["left"][number]
   return [
     { data: named(true), reason: unpinned },
     { data: named(false), reason: "only volumes without mount options can be moved" },
+    { data: looseDirectories(task, service).map(storageName), reason: "only volumes are copied" },
     {
       data: anonymousPaths(task).map((path) => `the anonymous volume at ${path}`),
       reason: "every new task gets an empty one",

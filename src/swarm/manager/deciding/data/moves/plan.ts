@@ -14,12 +14,19 @@ import { isAccessTask } from "../../../../volumes/access.ts";
 import type { StoredMovePlan } from "../../../../volumes/move-status.ts";
 import type { MoveRefusal } from "../../../../volumes/move-views.ts";
 import { anonymousPaths, isBindPath, mountsOf, storageName } from "../../../../volumes/storage.ts";
+import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../../../common/tasks.ts";
 import { FilterPipeline } from "../../scheduler/filters.ts";
 import { NodeSet } from "../../scheduler/nodes.ts";
-import { stays, staysByDefault, staysByRequest, uncoveredStorage } from "../pins/pinned.ts";
-import { boundBy, storedPins } from "../pins/pins.ts";
 import { book } from "../../scheduler/place.ts";
-import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../../../common/tasks.ts";
+import {
+  coveredStorage,
+  looseDirectories,
+  stays,
+  staysByDefault,
+  staysByRequest,
+  uncoveredStorage,
+} from "../pins/pinned.ts";
+import { boundBy, storedPins } from "../pins/pins.ts";
 import { hasPinRecords } from "../pins/records.ts";
 import { groupOf, type Member, memberLabel, memberOf } from "./members.ts";
 import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "./record.ts";
@@ -70,7 +77,12 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
   if (staysByDefault(service) && !hasPinRecords(view)) {
     return refused(refusal(`${name} has no pin until all managers have this version`, pinCommandLine(service)));
   }
-  const bound = boundBy(pins, name, first.next).flat();
+  const isFirm = ({ next, service: owner }: Member, source: string) =>
+    !isBindPath(source) ||
+    (coveredStorage(next, owner).some((it) => it.source === source) && !looseDirectories(next, owner).includes(source));
+  const all = boundBy(pins, name, first.next).flat();
+  const firm = all.filter(({ source }) => isFirm(first, source));
+  const bound = firm.length > 0 ? firm : all;
   if (bound.some(({ displaced }) => displaced)) {
     return refused(
       refusal(
@@ -90,11 +102,13 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
   const booked = new Map<Member, Task>();
   const refusals = [
     ...[...group].flatMap(([member, sources]) =>
-      sources.filter(isBindPath).map((path) => {
-        const reason = `${memberLabel(member)} writes to the bind mount ${path}: only volumes can be moved`;
-        const { advice, commands } = convertBind(member, path, source, pins);
-        return refusal(`${reason}${advice}`, ...commands);
-      }),
+      sources
+        .filter((path) => isBindPath(path) && isFirm(member, path))
+        .map((path) => {
+          const reason = `${memberLabel(member)} writes to the bind mount ${path}: only volumes can be moved`;
+          const { advice, commands } = convertBind(member, path, source, pins);
+          return refusal(`${reason}${advice}`, ...commands);
+        }),
     ),
     ...otherUsers(sourceNodeId, volumes, members, view),
     ...otherMoves(subject, volumes, view),
@@ -198,7 +212,7 @@ function nodeRefusals(source: Node, target: Node | undefined, view: Reader): Mov
  * The reasons why the target cannot take the slots. Also fills `booked` with the tasks as the scheduler would assign
  * them.
  */
-function targetRefusals(
+export function targetRefusals(
   target: Node,
   members: readonly Member[],
   volumes: readonly string[],
@@ -238,8 +252,9 @@ function leftBehind(member: Member): string[] {
       (path) => `${memberLabel(member)} gets an empty anonymous volume at ${path}, as at every restart`,
     ),
     ...binds.map(({ source }) => `${memberLabel(member)} reads the bind mount ${source}, which is not copied`),
-    ...uncoveredStorage(next, member.service).map(
-      ({ source }) => `${memberLabel(member)} writes to ${storageName(source)}, which is not copied`,
-    ),
+    ...[
+      ...uncoveredStorage(next, member.service).map(({ source }) => source),
+      ...looseDirectories(next, member.service),
+    ].map((source) => `${memberLabel(member)} writes to ${storageName(source)}, which is not copied`),
   ];
 }

@@ -14,8 +14,8 @@ import type { Transaction } from "../../../../store/transaction.ts";
 import { isGone } from "../../../../volumes/copies.ts";
 import { refusalText } from "../../../../volumes/move-status.ts";
 import type { PassStatus, UnfinishedTransfer } from "../../../../volumes/transfers.ts";
+import { isDesiredRunning, isOnNode } from "../../../common/tasks.ts";
 import { evict } from "../../orchestrator/evict.ts";
-import { isDesiredRunning } from "../../../common/tasks.ts";
 import { allPins } from "../pins/records.ts";
 import { failJob, isStillPinned, unmanagedUser } from "./access.ts";
 import { committed, committedEarlier } from "./commit.ts";
@@ -64,7 +64,15 @@ export function beginMove(tx: Transaction, request: VolumeMove, wall: number): v
     targetName: nodeNameOf(tx.get("node", targetNodeId)),
     startedAt: timestampFromMs(wall),
   });
-  writeMove(tx, move);
+  if (volumes.length > 0) {
+    writeMove(tx, move);
+    return;
+  }
+  // The slot has only directories that are not copied, so the nodes have nothing to do.
+  const tasks = tx.tasksOfService(serviceId).filter((task) => task.slot === slot && isDesiredRunning(task));
+  const ended = { sourceEnded: true, targetEnded: true, stoppedAt: move.startedAt };
+  writeMove(tx, { ...committed(tx, move), ...ended, stoppedSlots: [...new Set(tasks.map(slotKey))] });
+  for (const task of tasks.filter(isOnNode)) evict(tx, task, "volume move", wall);
 }
 
 export const CANCELLED = "cancelled";

@@ -4,6 +4,7 @@ import { UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
 import { nameOf } from "../../../../status/names.ts";
 import { ObjectTables } from "../../../../store/memory.ts";
 import { isJob } from "../../../common/tasks.ts";
+import { candidateDirectories } from "./directories.ts";
 import { changedReaders } from "./groups.ts";
 import { needsSingleWriter, staysByDefault } from "./pinned.ts";
 
@@ -28,5 +29,18 @@ export function announceDefaultPins(services: readonly Service[]): { change: str
       "these services will be updated stop-first, although they ask for start-first",
       "if two tasks may write to a service's volumes at once, give it the label skein.placement.writers=multiple",
     ),
+  ];
+}
+
+/** Judges by the specs alone: only an upgraded node can say whether a path is a directory on a local file system. */
+export function announceDirectoryPins(services: readonly Service[]): { change: string; remedy: string }[] {
+  const mounts = services.flatMap((service) => {
+    const paths = candidateDirectories(service);
+    return paths.length > 0 ? `${nameOf(service)} (${paths.join(", ")})` : [];
+  });
+  if (mounts.length === 0) return [];
+  const change = `these services will be pinned to the nodes of their bind mounts, and no longer fail over, if those are directories on a local file system: ${mounts.sort().join(", ")}`;
+  return [
+    { change, remedy: "mount such a directory with :ro, or give the service the label skein.placement.stay=false" },
   ];
 }

@@ -1,43 +1,89 @@
-/** Keeps pins, groups and the lists of writers in step with services, tasks and nodes, in the transaction that changes those. */
+/** Keeps pins, groups and writers in step with services, tasks and nodes, in the transaction that changes those. */
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../../base/collections/memo.ts";
 import { nameOf } from "../../../../status/names.ts";
 import { versionOf } from "../../../../store/objects.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
-import { mountsOf, pinnableStorageOf } from "../../../../volumes/storage.ts";
-import { evict } from "../../orchestrator/evict.ts";
+import { mountsOf, pinnableStorageOf, writtenStorage } from "../../../../volumes/storage.ts";
 import { isDesiredRunning, isJob, isOnNode, isScaledToZero, stateOf } from "../../../common/tasks.ts";
+import { evict } from "../../orchestrator/evict.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { becomePredecessor } from "../placement/predecessor.ts";
-import { admitWriter, editWriters } from "../writers/admission.ts";
-import { replicasOf, slotModels, writtenStorage } from "../writers/programs.ts";
-import { endSingleReplica, hasWrittenData } from "../writers/replicas.ts";
+import { reviewHeldTasks } from "../writers/checks.ts";
+import { recordMounts } from "../writers/mounts.ts";
+import { recordLocalDirectories, settleDirectories, withDirectories, writtenDirectories } from "./directories.ts";
 import { changedReaders } from "./groups.ts";
 import { recordHostnames } from "./host-names.ts";
 import { gainsPin, storeWithPins } from "./in-place.ts";
 import { adoptEarlierPins, passOnPins } from "./inheritance.ts";
-import { modelTask, plainVolumes, stays, staysByDefault, staysByRequest } from "./pinned.ts";
-import { confirmsPins, pinnedSources, pinsOfName, placeOfPin, placeOfTask, MAX_LEFTOVER_PINS } from "./pins.ts";
+import { dropKeptPins, keepVolumes } from "./kept-volumes.ts";
+import {
+  allowsMultipleWriters,
+  declaresDatabase,
+  isPinTurnedOff,
+  modelTask,
+  plainVolumes,
+  replicasOf,
+  slotModels,
+  stays,
+  staysByDefault,
+  staysByRequest,
+} from "./pinned.ts";
+import { confirmsPins, MAX_LEFTOVER_PINS, pinnedSources, pinsOfName, placeOfPin, placeOfTask } from "./pins.ts";
 import { allPins, hasPinRecords, pinRecordOf, writePins } from "./records.ts";
 import { inheritPin, rememberPin } from "./remembered.ts";
 import { renewStartChecks } from "./start-checks.ts";
 
 export function storeNewService(tx: Transaction, service: Service, wall: number): void {
-  const stored = tx.create("service", { ...service, ...inheritPin(tx, service) });
+  const stored = tx.create("service", withDirectories({ ...service, ...inheritPin(tx, service) }, tx));
   if (pinnedSources(modelTask(stored)).length === 0 && pinsOfName(nameOf(stored), tx).length === 0) return;
   updateReaders(tx, wall);
   const current = tx.get("service", stored.id) ?? stored;
   adoptEarlierPins(tx, current);
-  admitInRequest(tx, current, wall);
+  settleDirectories(tx, current);
 }
 
 /** Stores a changed service. A task that was about to start away from a new pin is replaced. */
-export function writeService(tx: Transaction, before: Service, after: Service, wall: number): void {
+export function writeService(tx: Transaction, before: Service, requested: Service, wall: number): void {
+  const after = nameOf(before) === nameOf(requested) ? withDirectories(requested, tx) : requested;
   storeWithChecks(tx, before, after, wall);
   if ([before, after].every((service) => pinnedSources(modelTask(service)).length === 0)) return;
   updateReaders(tx, wall);
-  admitInRequest(tx, tx.get("service", after.id) ?? after, wall);
+  const current = tx.get("service", after.id) ?? after;
+  const pinned = settleDirectories(tx, current);
+  if (pinned) recordMounts(tx, pinned, current);
+}
+
+/** What decides how the reports of a service's tasks are recorded. */
+const writerRules = (service: Service): string =>
+  [stays, staysByRequest, isPinTurnedOff, allowsMultipleWriters, declaresDatabase].map((rule) => rule(service)).join();
+
+/** Records the databases and directories of the service's tasks, as if their nodes had just reported them. */
+export function recordTasksAgain(tx: Transaction, serviceId: string, wall: number): void {
+  const tasks = tx.tasksOfService(serviceId).filter((task) => isDesiredRunning(task) && isOnNode(task));
+  for (const { id } of tasks.sort((a, b) => Number(a.slot - b.slot))) recordData(tx, id, wall);
+  for (const nodeId of new Set(tasks.map((task) => task.nodeId))) reviewHeldTasks(tx, nodeId, wall);
+}
+
+function recordData(tx: Transaction, taskId: string, wall: number): void {
+  const stored = () => {
+    const task = tx.get("task", taskId);
+    const service = task && tx.get("service", task.serviceId);
+    return task && service ? { task, service } : undefined;
+  };
+  const first = hasPinRecords(tx) && stored();
+  if (!first) return;
+  keepVolumes(tx, first.task, first.service, wall);
+  const { task, service } = stored() ?? first;
+  recordLocalDirectories(tx, task, service);
+  recordMounts(tx, task, service);
+  if (writtenDirectories(task).length === 0 || (replicasOf(service) > 1 && service.localDirectories.length === 0))
+    return;
+  const after = withDirectories(service, tx);
+  if (after !== service) tx.update("service", after);
+  const pinned = settleDirectories(tx, after);
+  if (pinned) recordMounts(tx, pinned, after);
 }
 
 function storeWithChecks(tx: Transaction, before: Service, after: Service, wall: number): void {
@@ -48,6 +94,7 @@ function storeWithChecks(tx: Transaction, before: Service, after: Service, wall:
   if (stays(after) ? isNew : keepsChecks(before) && !keepsChecks(after))
     renewStartChecks(tx, tx.tasksOfService(after.id));
   if (isNew) for (const task of tx.tasksOfService(after.id)) evictIfAwayFromPins(tx, task, wall);
+  if (writerRules(before) !== writerRules(after)) recordTasksAgain(tx, after.id, wall);
 }
 
 function updateReaders(tx: Transaction, wall: number): void {
@@ -57,17 +104,11 @@ function updateReaders(tx: Transaction, wall: number): void {
   }
 }
 
-function admitInRequest(tx: Transaction, service: Service, wall: number): void {
-  if (!hasPinRecords(tx) || !stays(service) || isScaledToZero(service)) return;
-  for (const task of slotModels(service)) admitWriter(tx, task, service, wall);
-  if (replicasOf(service) > 1) endSingleReplica(tx, service, (record) => !hasWrittenData(record));
-}
-
 export function removeServiceWithData(tx: Transaction, service: Service, wall: number): void {
   tx.remove("service", service.id);
   rememberPin(tx, service);
+  dropKeptPins(tx, service.keptVolumes);
   passOnPins(tx, service);
-  editWriters(tx, nameOf(service), (writer) => writer);
   if (pinsOfName(nameOf(service), tx).length > 0) dropLeftoverPins(tx);
   if (pinnedSources(modelTask(service)).length > 0) updateReaders(tx, wall);
 }
@@ -88,10 +129,13 @@ export function dropLeftoverPins(tx: Transaction): void {
 
 /** Call this in the transaction that stores a task's status, because the task may be deleted right after it. */
 export function recordTaskStatus(tx: Transaction, before: Task, task: Task, wall: number): void {
-  if (mountsOf(task).length === 0) return;
+  const hasServer = Boolean(task.status?.mounts?.database?.server);
+  if (mountsOf(task).length === 0 && !hasServer) return;
   recordVolumesWithOptions(tx, task.serviceId, task.status?.mounts?.volumesWithOptions ?? [], wall);
   confirmPins(tx, task);
   endOutdatedPins(tx, task);
+  recordData(tx, task.id, wall);
+  if (hasServer || task.status?.held) reviewHeldTasks(tx, task.nodeId, wall);
   becomePredecessor(tx, before, task);
   recordHostnames(tx, task.serviceId);
   // A successor may have been on its way to another node when the store was migrated.
@@ -127,7 +171,6 @@ export function recordVolumesWithOptions(tx: Transaction, id: string, volumes: r
       tx,
       allPins(tx).filter((pin) => pin.serviceName !== nameOf(before) || !sources.has(pin.source)),
     );
-    editWriters(tx, nameOf(before), (writer, { source }) => (sources.has(source) ? [] : writer));
   }
   storeWithChecks(tx, before, after, wall);
   updateReaders(tx, wall);
@@ -141,7 +184,7 @@ function evictIfAwayFromPins(tx: Transaction, task: Task, wall: number, seen = t
   const sources = pinnedSources(task);
   const pins = pinsOfName(nameOf(service), tx).filter((pin) => pin.slot === task.slot && sources.includes(pin.source));
   const stored = tx.get("task", task.id);
-  if (stored && pins.length > 0 && pins.every(({ nodeId }) => nodeId !== task.nodeId))
+  if (stored && isDesiredRunning(stored) && pins.length > 0 && pins.every(({ nodeId }) => nodeId !== task.nodeId))
     evict(tx, stored, "eviction", wall);
 }
 

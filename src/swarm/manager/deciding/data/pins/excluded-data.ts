@@ -3,18 +3,17 @@
  * so the slot keeps its version on that node until the operator moves the data or releases the pin. This module is
  * pure.
  */
-import { create } from "@bufbuild/protobuf";
-import { type Node, type Service, type Task, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../../base/collections/memo.ts";
 import { nameOf, nodeNameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { storageName } from "../../../../volumes/storage.ts";
+import { hasStarted, isDesiredRunning, isJob } from "../../../common/tasks.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { stays } from "./pinned.ts";
+import { modelTask, stays } from "./pinned.ts";
 import { pinnedSources } from "./pins.ts";
-import { isDesiredRunning, isJob, hasStarted } from "../../../common/tasks.ts";
 import { allPins } from "./records.ts";
 
 export interface PinInputs {
@@ -44,8 +43,7 @@ const pinsBySlot = memoize((pins: readonly VolumePin[]) =>
 export function mountedPins(slot: bigint, { service, pins: swarmPins }: PinInputs): VolumePin[] {
   const pins = pinsBySlot(swarmPins()).get(`${nameOf(service)}.${slot}`);
   if (!pins) return [];
-  const { task: spec = {}, annotations: serviceAnnotations = {} } = service.spec ?? {};
-  const sources = pinnedSources(create(TaskSchema, { serviceId: service.id, slot, spec, serviceAnnotations }));
+  const sources = pinnedSources({ ...modelTask(service), slot });
   return pins.filter(({ source }) => sources.includes(source));
 }
 

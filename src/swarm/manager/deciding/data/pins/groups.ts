@@ -2,13 +2,10 @@
  * Services that share a volume are one group, with its readers and with those that share their other volumes. This
  * module is pure.
  */
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { PinRecord, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { memoizeList } from "../../../../../base/collections/memo.ts";
-import { servicesNamedBy } from "../../../../specs/start-order.ts";
-import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
-import { type TaskStorage, isBindPath } from "../../../../volumes/storage.ts";
-import { writeClaimsOf } from "../writers/programs.ts";
+import { isBindPath, type TaskStorage, writtenStorage } from "../../../../volumes/storage.ts";
 import { canBePinned, coveredStorage, modelTask, plainVolumes, writesPlainVolume } from "./pinned.ts";
 import { pinRecordOf } from "./records.ts";
 
@@ -38,12 +35,6 @@ export function groupMembers(service: Service, view: Reader): Service[] {
   return [...group.values()].slice(1);
 }
 
-/** The services of the same file that share volumes with this one, as `skein deploy` declares them. */
-export const peerNames = ({ spec }: Service): string[] => servicesNamedBy(spec, "skein.volume.peers");
-
-export const arePeers = (first: Service, second: Service): boolean =>
-  peerNames(first).includes(nameOf(second)) || peerNames(second).includes(nameOf(first));
-
 /**
  * Returns the services whose `readsPinnedVolume` is out of date, with the right value. A volume whose writer was removed
  * still counts, because its data is where the pins say.
@@ -52,14 +43,16 @@ export function changedReaders(services: readonly Service[], view: Reader): Serv
   const writers = Map.groupBy(
     services
       .filter(canBePinned)
-      .flatMap((service) => writeClaimsOf(modelTask(service)).map(({ source }) => ({ source, service }))),
+      .flatMap((service) => writtenStorage(modelTask(service)).map(({ source }) => ({ source, service }))),
     ({ source }) => source,
   );
+  const wasWritten = ({ pins, writers: listed }: PinRecord) =>
+    listed.length > 0 || pins.some((pin) => pin.mounts.length > 0 || !view.byName("service", pin.serviceName));
   const isPinned = ({ source }: TaskStorage) =>
     writers
       .get(source)
       ?.some(({ service }) => coveredStorage(modelTask(service), service).some((own) => own.source === source)) ??
-    pinRecordOf(source, view).writers.length > 0;
+    wasWritten(pinRecordOf(source, view));
   return services.flatMap((service) => {
     const task = modelTask(service);
     const readsPinnedVolume =

@@ -7,15 +7,14 @@ import { swarmId } from "../../../../../base/id.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
-import { hasSameHostPath, pinnableStorageOf } from "../../../../volumes/storage.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { hasSameHostPath, isBindPath, pinnableStorageOf } from "../../../../volumes/storage.ts";
 import { isDesiredRunning, isJob, isOnNode, wasRunning } from "../../../common/tasks.ts";
+import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { lastServed } from "../placement/predecessor.ts";
-import { editWriters } from "../writers/admission.ts";
 import { groupVolumes } from "./groups.ts";
-import { stays, staysByDefault, staysByRequest, modelTask, pinnedBy } from "./pinned.ts";
-import { boundBy, placeOfPin, renamedPins, storedPins, withPins, excludesNode, pinnedSources } from "./pins.ts";
+import { modelTask, pinnedBy, stays, staysByDefault, staysByRequest } from "./pinned.ts";
+import { boundBy, excludesNode, pinnedSources, placeOfPin, renamedPins, storedPins, withPins } from "./pins.ts";
 import { hasPinRecords, writePins } from "./records.ts";
 
 /** Pins each of the service's slots where it serves. A slot that has never run is pinned where it is starting. */
@@ -23,6 +22,11 @@ export function withSlotsPinned(pins: readonly VolumePin[], service: Service, vi
   const tasks = view.tasksOfService(service.id).filter(({ desiredState }) => desiredState < TaskState.REMOVE);
   const slots = Map.groupBy(tasks, ({ slot }) => slot);
   const precedes = !isJob(service) && slots.keys().some((slot) => slot > slots.size);
+  const spreads =
+    slots
+      .values()
+      .filter((own) => own.some((task) => task.nodeId !== "" || task.predecessor))
+      .toArray().length > 1;
   let result = pins;
   for (const [, own] of [...slots].sort(([a], [b]) => Number(a - b))) {
     const served = lastServed(own);
@@ -31,14 +35,20 @@ export function withSlotsPinned(pins: readonly VolumePin[], service: Service, vi
     if (!task || !node) continue;
     // A task that has yet to run may mount volumes that its predecessor's node never had.
     const used = served && !wasRunning(task) ? task.predecessor?.sources : undefined;
-    result = withPins(result, service, task, node, { precedes, provisional: !served }, used);
+    result = withPins(result, service, task, node, { precedes, spreads, provisional: !served }, used);
   }
   return result;
 }
 
+/** A service that only its directories had pinned has no pins of the volumes that it reads. */
+const becomesReader = (before: Service, after: Service): boolean =>
+  after.readsPinnedVolume && groupVolumes(modelTask(before), before).length === 0;
+
 /** Whether a change gives a service pins that it did not have. Default pins exist only once the store is migrated. */
 export const gainsPin = (before: Service, after: Service, view: Reader): boolean =>
-  staysByRequest(after) ? !staysByRequest(before) : stays(after) && !stays(before) && hasPinRecords(view);
+  staysByRequest(after)
+    ? !staysByRequest(before)
+    : stays(after) && (!stays(before) || becomesReader(before, after)) && hasPinRecords(view);
 
 /**
  * Adds pins for the new names of pinned directories, as when a bind mount becomes a volume with that path as its device.
@@ -53,7 +63,7 @@ function withRenamedDirectories(
   let result = pins;
   for (const pin of pins) {
     if (pin.serviceName !== nameOf(after) || pin.provisional || isHeldPin(pin)) continue;
-    const { slot, nodeId, hostname, checkId } = pin;
+    const { slot, nodeId, hostname, checkId, mounts, spreads } = pin;
     const next = { ...modelTask(after), slot };
     const old = pinnableStorageOf({ ...modelTask(before), slot }).find(({ source }) => source === pin.source);
     const source = old && pinnableStorageOf(next).find((storage) => hasSameHostPath(old, storage))?.source;
@@ -63,7 +73,7 @@ function withRenamedDirectories(
     const node = view.get("node", nodeId);
     if (node && !meets(node, constraintsOf(next.spec) ?? [])) continue;
     const shared = result.find((other) => other.source === source && other.nodeId === nodeId);
-    const place = { serviceName: pin.serviceName, slot, nodeId, hostname };
+    const place = { serviceName: pin.serviceName, slot, nodeId, hostname, mounts, spreads };
     result = [...result, create(VolumePinSchema, { ...place, source, checkId: shared?.checkId ?? checkId })];
   }
   return result;
@@ -116,7 +126,7 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
     // A reader on another node has never seen the data, and joins it with its next task.
     const isElsewhere = ({ source, nodeId }: VolumePin) => {
       const others = pins.filter((pin) => pin.source === source);
-      return others.length > 0 && others.every((pin) => pin.nodeId !== nodeId);
+      return !isBindPath(source) && others.length > 0 && others.every((pin) => pin.nodeId !== nodeId);
     };
     return pinned.filter((pin) => !isElsewhere(pin));
   }
@@ -127,12 +137,11 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
   return withRenamedDirectories([...pins, ...added], before, after, view);
 }
 
-/** Stores a changed service, and lets its pins and its entries as a writer follow. */
+/** Stores a changed service, and lets its pins follow. */
 export function storeWithPins(tx: Transaction, before: Service, after: Service): void {
   tx.update("service", after);
-  if (before.spec === after.spec && sameList(pinnedBy(before), pinnedBy(after))) return;
+  if (before.spec === after.spec && sameList(pinnedBy(before), pinnedBy(after)) && !becomesReader(before, after))
+    return;
   if (!stays(before) && !stays(after)) return;
-  const serviceName = nameOf(after);
-  if (nameOf(before) !== serviceName) editWriters(tx, nameOf(before), (writer) => ({ ...writer, serviceName }));
   writePins(tx, pinsAfterUpdate(tx, before, after));
 }

@@ -4,15 +4,15 @@
  */
 import type { Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../../status/names.ts";
-import type { Transaction } from "../../../../store/transaction.ts";
-import { isBindPath } from "../../../../volumes/storage.ts";
-import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
-import { successorKey, writtenStorage, commonStorage } from "../writers/programs.ts";
-import { stays, modelTask } from "./pinned.ts";
-import { ownsVolume, hasEverStarted, excludesNode } from "./pins.ts";
 import type { Reader } from "../../../../store/memory.ts";
+import type { Transaction } from "../../../../store/transaction.ts";
+import { isBindPath, writtenStorage } from "../../../../volumes/storage.ts";
+import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { modelTask, stays } from "./pinned.ts";
+import { excludesNode, hasEverStarted, ownsVolume } from "./pins.ts";
 import { allPins, writePins } from "./records.ts";
+import { commonStorage, successorKey } from "./successors.ts";
 
 function setSuccessorKeys(tx: Transaction, name: string, keyOf: (pin: VolumePin) => string): void {
   writePins(
@@ -58,7 +58,11 @@ function inheritVolumePins(tx: Transaction, heir: Service, formerName?: string):
       if (pin.provisional || slots.has(pin.slot) || excludesNode(modelTask(heir), pin, tx)) continue;
       if (!writtenStorage(nextTaskOf(heir, pin.slot)).some((storage) => storage.source === source)) continue;
       slots.add(pin.slot);
-      inherited.push({ ...pin, serviceName: name, inherited: true, predatesService: true, successorKey: "" });
+      // The heir is the writer only once it is placed.
+      const mounts = pin.mounts.flatMap((mount) =>
+        mount.server ? { ...mount, isWriter: false, isPresumed: true } : [],
+      );
+      inherited.push({ ...pin, mounts, serviceName: name, inherited: true, predatesService: true, successorKey: "" });
     }
   }
   if (inherited.length > 0) writePins(tx, [...pins, ...inherited.toReversed()]);

@@ -4,25 +4,18 @@
  */
 import { create } from "@bufbuild/protobuf";
 import { type PinnedResources, PinnedResourcesSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import {
-  type Node,
-  type Service,
-  TaskSchema,
-  type VolumePin,
-  type PinnedDirectory,
-  type Task,
-} from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, PinnedDirectory, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { memoize, memoizeLast } from "../../../../../base/collections/memo.ts";
 import { containerOf } from "../../../../specs/image-pin.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { expandedSource, isBindPath, pinnableStorageOf } from "../../../../volumes/storage.ts";
+import { isDesiredRunning, isLost } from "../../../common/tasks.ts";
 import { specsInUse } from "../../jobs/record.ts";
 import { isUpdatePaused, isUpdateUnderWay } from "../../orchestrator/updates/update-status.ts";
-import { isDesiredRunning, isLost } from "../../../common/tasks.ts";
 import { allMoves, isUnderWay } from "../moves/record.ts";
-import { stays, needsSingleWriter } from "./pinned.ts";
+import { modelTask, needsSingleWriter, stays } from "./pinned.ts";
 import { pinsOfName } from "./pins.ts";
 import { allPins } from "./records.ts";
 import { pinnedDirectories } from "./start-checks.ts";
@@ -46,10 +39,7 @@ function pinsFor(node: Node, view: Reader): VolumePin[] {
   return [...(byNode.get(node.id) ?? []), ...incoming, ...former];
 }
 
-function taskOn(node: Node, slot: bigint, service: Service): Task {
-  const { task: spec = {}, annotations: serviceAnnotations = {} } = service.spec ?? {};
-  return create(TaskSchema, { serviceId: service.id, nodeId: node.id, slot, spec, serviceAnnotations });
-}
+const taskOn = (node: Node, slot: bigint, service: Service): Task => ({ ...modelTask(service), nodeId: node.id, slot });
 
 /** The names of a pin's volume on this node. The pin's own name lacks the template values that come from the node. */
 function namesOn(node: Node, { source, slot }: VolumePin, service: Service): string[] {

@@ -9,13 +9,13 @@
 import { create } from "@bufbuild/protobuf";
 import {
   type Node,
+  NodeSchema,
   type Service,
   type Task,
   type VolumeIdentity,
   VolumeIdentitySchema,
   type VolumePin,
   VolumePinSchema,
-  NodeSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../../base/collections/memo.ts";
@@ -23,9 +23,9 @@ import { labelValue } from "../../../../../base/labels/values.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf } from "../../../../volumes/storage.ts";
+import { hasStarted, isDesiredRunning, isLost, isOnNode } from "../../../common/tasks.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { isDesiredRunning, isLost, isOnNode, hasStarted } from "../../../common/tasks.ts";
-import { coveredStorage, stays } from "./pinned.ts";
+import { coveredStorage, replicasOf, stays } from "./pinned.ts";
 import { allPins } from "./records.ts";
 
 export const placeOfPin = (pin: Pick<VolumePin, "nodeId" | "slot" | "serviceName">): string =>
@@ -110,7 +110,7 @@ export function boundBy(pins: readonly VolumePin[], name: string, task: Task): V
 
 /** Whether the node has every source in `bound`, which is a result of `boundBy`. */
 export const allows = (bound: readonly VolumePin[][], node: Node): boolean =>
-  bound.every((pins) => pins.some(({ nodeId, displaced }) => nodeId === node.id && !displaced));
+  bound.every((pins) => pins.some(({ nodeId, displaced, vacating }) => nodeId === node.id && !displaced && !vacating));
 
 /** The generations that the task's volumes must have on this node. */
 export const requiredData = (bound: readonly VolumePin[][], nodeId: string): VolumeIdentity[] =>
@@ -121,13 +121,24 @@ export const requiredData = (bound: readonly VolumePin[][], nodeId: string): Vol
       : [];
   });
 
+/** Whether the service had several replicas before the task's storage had data, or has them on several nodes. */
+export function mayBeCluster(pins: readonly VolumePin[], service: Service, task: Task): boolean {
+  const own = pinsByService(pins).get(nameOf(service)) ?? [];
+  if (own.some((pin) => pin.spreads || (pin.slot !== own[0]?.slot && pin.nodeId !== own[0]?.nodeId))) return true;
+  const sources = coveredStorage(task, service).flatMap(({ source, writable }) => (writable ? source : []));
+  const isUsed = (pin: VolumePin) =>
+    sources.includes(pin.source) &&
+    (own.includes(pin) || (!pin.provisional && (!isBindPath(pin.source) || pin.mounts.some(({ server }) => server))));
+  return replicasOf(service) > 1 && !pins.some(isUsed);
+}
+
 /** The pins with this task's slot pinned to `node`; the same array if it already is. */
 export function withPins(
   pins: readonly VolumePin[],
   service: Service,
   task: Task,
   node: Node,
-  fields: Partial<Pick<VolumePin, "provisional" | "precedes">> = {},
+  fields: Partial<Pick<VolumePin, "provisional" | "precedes" | "spreads">> = {},
   onlySources?: readonly string[],
 ): readonly VolumePin[] {
   const serviceName = nameOf(service);
@@ -144,6 +155,7 @@ export function withPins(
       nodeId: node.id,
       hostname: node.description?.hostname ?? "",
       provisional: !confirmsPins(task),
+      spreads: mayBeCluster(pins, service, task),
       checkId: result.find((other) => other.source === source && other.nodeId === node.id)?.checkId ?? task.id,
       ...fields,
     });

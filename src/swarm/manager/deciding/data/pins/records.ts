@@ -1,5 +1,5 @@
 /**
- * Stores pins and admitted writers, in one record for each volume name or path, so that a change rewrites only its own.
+ * Stores pins, in one record for each volume name or path, so that a change rewrites only its own.
  * Until the store is migrated, the pins are in the cluster object, where a leader of 0.6 reads them.
  */
 import { hash } from "node:crypto";
@@ -15,6 +15,9 @@ import type { Transaction } from "../../../../store/transaction.ts";
 const recordId = (source: string): string => hash("sha256", source).slice(0, 32);
 
 export const hasPinRecords = (view: Reader): boolean => isMigrated(view, "volumes");
+
+/** Until then a leader of 0.7 may take over, which would ignore the pins of directories and anonymous volumes. */
+export const knowsDatabases = (view: Reader): boolean => isMigrated(view, "databases");
 
 /** The stored record of a source, or an empty one. */
 export const pinRecordOf = (source: string, view: Reader): PinRecord =>

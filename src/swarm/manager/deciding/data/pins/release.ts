@@ -1,6 +1,7 @@
 /** Implements `skein service release`. */
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { shown } from "../../../../../base/text.ts";
 import { taskContainerName } from "../../../../specs/templates.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
@@ -16,10 +17,11 @@ import { isUpdatePaused } from "../../orchestrator/updates/update-status.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { initialHeldPins } from "../moves/first-restore.ts";
 import { allMoves, isMove, isUnderWay } from "../moves/record.ts";
+import { unseparatedPin } from "../writers/replicas.ts";
 import { requirePinRecords } from "./before-migration.ts";
 import { dataWait, mountedPins, pinInputs, tasksKeptWithData } from "./excluded-data.ts";
 import { stays, staysByDefault } from "./pinned.ts";
-import { boundBy, pinnedSources, placeOfPin, storedPins } from "./pins.ts";
+import { boundBy, pinnedSources, placeOfPin, placeOfTask, storedPins } from "./pins.ts";
 import { allPins, writePins } from "./records.ts";
 
 /** Limits the released volumes that the cluster object remembers. Only an operator's commands add to them. */
@@ -45,9 +47,29 @@ function pinsToRelease({ serviceId, slot }: SlotRef, pins: readonly VolumePin[],
     const cancel = `skein service move --cancel ${move.serviceName}.${move.slot}`;
     throw rpcError("FailedPrecondition", `the volumes of ${name}.${slot} are being moved: run '${cancel}' first`);
   }
+  if (!hold && unseparatedPin(nextTaskOf(service, slot), service, view)) {
+    const leaving = pins.filter((pin) => pin.serviceName === name && pin.slot === slot);
+    const mountsOwn = leaving.some((pin) => !pins.some((other) => other.slot !== slot && isSameData(pin, other)));
+    if (!mountsOwn) return { bound: [], named: [], held: [], leaving };
+  }
   // If only some volumes are unavailable, release only those.
   const unavailable = bound.filter(({ nodeId }) => isInvalid(view.get("node", nodeId)));
   return { bound, named: unavailable.length > 0 ? unavailable : bound, held: [] };
+}
+
+const slotName = ({ serviceName, slot }: VolumePin): string => `${serviceName}.${slot}`;
+
+/** A command gives up only what it names. */
+function refuseUnnamed(released: readonly VolumePin[], mounted: readonly VolumePin[], names: readonly string[]): void {
+  const others = released.filter((pin) => !mounted.some((own) => isSameData(own, pin)));
+  if (others.length === 0) return;
+  const data = new Set(others.map((pin) => `${storageName(pin.source)} of ${slotName(pin)}`));
+  const command = `skein service release ${[...new Set([...names, ...others.map(slotName)])].join(" ")}`;
+  throw rpcError(
+    "FailedPrecondition",
+    `this would also give up ${shown([...data])}, because services that share a volume need one node. ` +
+      `To start all of them without their data, run '${command}'`,
+  );
 }
 
 /** Says what a release changes, or throws why it is refused. */
@@ -66,9 +88,20 @@ export function planRelease(slots: readonly SlotRef[], view: Reader, hold = fals
       replaced.add(task);
     }
   }
+  refuseUnnamed(
+    released,
+    own.flatMap(({ bound }) => bound),
+    slots.map(({ serviceId, slot }) => `${nameOf(view.get("service", serviceId) ?? {})}.${slot}`),
+  );
   const held = own.flatMap((slot) => slot.held);
   if (hold && released.length > 0) checkHold(released, view);
-  const ended = allPins(view).filter((pin) => released.some((other) => isSameData(other, pin)));
+  // A replica that is to be separate gives up only its share, and the data stays in use.
+  const leaving = own.flatMap((slot) => slot.leaving ?? []);
+  for (const pin of leaving)
+    for (const task of usersOf(pin, view)) if (placeOfTask(task, view) === placeOfPin(pin)) replaced.add(task);
+  const ended = allPins(view).filter(
+    (pin) => leaving.includes(pin) || released.some((other) => isSameData(other, pin)),
+  );
   return { released, ended, held, replaced };
 }
 
@@ -89,7 +122,7 @@ export function releaseSlots(tx: Transaction, slots: readonly SlotRef[], wall: n
 }
 
 /** Adds the other volumes that the sharers of these have on the same node, because a group needs one node. */
-function withGroup(own: readonly VolumePin[], pins: readonly VolumePin[], view: Reader): VolumePin[] {
+export function withGroup(own: readonly VolumePin[], pins: readonly VolumePin[], view: Reader): VolumePin[] {
   const released = [...own];
   const mounted = pins.filter((pin) => {
     const service = own.some(({ nodeId }) => nodeId === pin.nodeId) && view.byName("service", pin.serviceName);

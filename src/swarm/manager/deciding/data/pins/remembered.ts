@@ -3,11 +3,11 @@ import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
-import { areApart } from "../writers/admission.ts";
-import { commonStorage, hasSameVariables, writeClaimsOf } from "../writers/programs.ts";
+import { writtenStorage } from "../../../../volumes/storage.ts";
 import { formerNameOf } from "./inheritance.ts";
 import { allowsMultipleWriters, canBePinned, isPinTurnedOff, modelTask, staysByRequest } from "./pinned.ts";
-import { MAX_LEFTOVER_PINS } from "./pins.ts";
+import { excludesNode, MAX_LEFTOVER_PINS, pinsOfName } from "./pins.ts";
+import { commonStorage, environmentKey } from "./successors.ts";
 
 type PinCommands = Pick<Service, "pinned" | "multipleWriters" | "unpinned">;
 const noCommands: PinCommands = { pinned: false, multipleWriters: false, unpinned: false };
@@ -38,7 +38,9 @@ function copiesPinnedService(service: Service, view: Reader): boolean {
   const own = modelTask(service);
   return view.all("service").some((other) => {
     const source = other.pinned && !allowsMultipleWriters(other) && commonStorage(own, modelTask(other));
-    return source && hasSameVariables(own, modelTask(other)) && !areApart(service, other, source, view);
+    if (!source || environmentKey(own) !== environmentKey(modelTask(other))) return false;
+    const pins = pinsOfName(nameOf(other), view).filter((pin) => pin.source === source);
+    return pins.length === 0 || pins.some((pin) => !excludesNode(own, pin, view));
   });
 }
 
@@ -52,7 +54,7 @@ export function inheritedCommands(service: Service, view: Reader): PinCommands {
   };
   const own = { ...commandsOf(nameOf(service)), unpinned: unpinnedServiceNames.includes(nameOf(service)) };
   if (own.pinned || own.unpinned) return own;
-  if (staysByRequest(service) || isPinTurnedOff(service) || writeClaimsOf(modelTask(service)).length === 0)
+  if (staysByRequest(service) || isPinTurnedOff(service) || writtenStorage(modelTask(service)).length === 0)
     return noCommands;
   const former = commandsOf(formerNameOf(service, view) ?? "");
   return former.pinned ? former : { ...noCommands, pinned: copiesPinnedService(service, view) };

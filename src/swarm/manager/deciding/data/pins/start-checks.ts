@@ -8,8 +8,6 @@ import {
   type Node,
   type PinnedDirectory,
   PinnedDirectorySchema,
-  type PossibleTwin,
-  PossibleTwinSchema,
   type Service,
   type StartCheck,
   StartCheckSchema,
@@ -29,13 +27,9 @@ import {
 } from "../../../../volumes/storage.ts";
 import { isDesiredRunning, isOnNode, stateOf } from "../../../common/tasks.ts";
 import { referenceTo } from "../copies/advice.ts";
-import { possibleWriters } from "../writers/aliases.ts";
 import { mustWriteAlone, stays } from "./pinned.ts";
 import { hasEverStarted } from "./pins.ts";
 import { allPins } from "./records.ts";
-
-/** Bounds a task on a node with many databases of one image. Those that would hold the task are never left out. */
-const MAX_NEAR_TWINS = 16;
 
 function directoryOnNode(task: Task, node: Node, { source, mount }: TaskStorage, checkId = ""): PinnedDirectory {
   const expand = (text: string) => expandedSource({ ...task, nodeId: node.id }, text, node.description);
@@ -56,22 +50,6 @@ export function pinnedDirectories(task: Task, node: Node, pins: readonly VolumeP
   });
 }
 
-export function possibleTwins(task: Task, service: Service, node: Node, view: Reader): PossibleTwin[] {
-  const writers = possibleWriters(task, service, node.id, view).sort((a, b) => a.message.localeCompare(b.message));
-  const near = writers.filter(({ holds }) => !holds).slice(0, MAX_NEAR_TWINS);
-  return [...writers.filter(({ holds }) => holds), ...near].map(({ other, own, theirs, holds, message }) =>
-    create(PossibleTwinSchema, {
-      serviceId: other.serviceId,
-      own: directoryOnNode(task, node, own),
-      other: directoryOnNode(other, node, theirs),
-      ownSubpath: own.mount.volumeOptions?.subpath ?? "",
-      otherSubpath: theirs.mount.volumeOptions?.subpath ?? "",
-      holds,
-      message,
-    }),
-  );
-}
-
 function hasOnlyProvisionalPins(task: Task, node: Node, pins: readonly VolumePin[]): boolean {
   const sources = pinnableStorageOf(task).map(({ source }) => source);
   const name = task.serviceAnnotations?.name;
@@ -85,7 +63,6 @@ function hasOnlyProvisionalPins(task: Task, node: Node, pins: readonly VolumePin
 export const startCheckFor = (task: Task, service: Service, node: Node, view: Reader): StartCheck =>
   create(StartCheckSchema, {
     directories: pinnedDirectories(task, node, allPins(view)),
-    possibleTwins: possibleTwins(task, service, node, view),
     needsSingleWriter: mustWriteAlone(task, service),
     isProvisional: hasOnlyProvisionalPins(task, node, allPins(view)),
     isFirstStart: !hasEverStarted(service, view),

@@ -1,5 +1,5 @@
 /** What the scheduler writes about data in the transaction that assigns a task. */
-import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { sameList } from "../../../../../base/collections/list.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
@@ -14,12 +14,13 @@ import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
 import { keptHostnameFor } from "../pins/host-names.ts";
 import { coveredStorage, pinnedBy, serviceForTask, stays, staysByDefault } from "../pins/pinned.ts";
 import { allows, pinnedSources, requiredData, requiredVolumes, storedPins, withPins } from "../pins/pins.ts";
-import { hasPinRecords, pinRecordOf, pinsChangedBy, writePins } from "../pins/records.ts";
+import { hasPinRecords, knowsDatabases, pinRecordOf, pinsChangedBy, writePins } from "../pins/records.ts";
 import { startCheckFor } from "../pins/start-checks.ts";
-import { admitWriter } from "../writers/admission.ts";
-import { replicasOf } from "../writers/programs.ts";
-import { endSingleReplica, isFurtherReplica, replicaWait } from "../writers/replicas.ts";
-import { secondWriterWarning, writerWait, writerWaitOn } from "../writers/waits.ts";
+import { listWriter } from "../pins/writer-lists.ts";
+import { writerCheckFor } from "../writers/checks.ts";
+import { recordMounts } from "../writers/mounts.ts";
+import { replicaWait } from "../writers/replicas.ts";
+import { writerWaitOn } from "../writers/waits.ts";
 import { bindingOf } from "./binding.ts";
 import { withUnanswered } from "./late-answers.ts";
 import type { PinnedPlacement } from "./placer.ts";
@@ -28,7 +29,7 @@ export const volumeHoldOn = (view: Reader, task: Task, nodeId: string): VolumeHo
   holdsAgainst(volumeHolds(view.all("cluster")[0]), task).find((hold) => hold.nodeId === nodeId);
 
 /**
- * Writes a pinned service's pins and lists it as a writer. Returns the task's new fields, or undefined if the task may
+ * Writes a pinned service's pins, and whether it is a writer. Returns the task's new fields, or undefined if the task may
  * not be assigned to the node after all, for example because another writer was placed in the same pass.
  */
 export function assignWithData(
@@ -61,25 +62,26 @@ function admitTask(
   if (isAccessTask(task)) return admitJob(tx, task, node.id, wall);
   // The service was removed a moment ago. Without it, nothing protects the task's data.
   if (!service) return pinnedSources(task).length > 0 ? undefined : {};
-  const secondWriter = secondWriterWarning(task, service, node.id, tx);
-  if (!stays(service) || (!hasPinRecords(tx) && staysByDefault(service))) return { startWarning: secondWriter };
+  const writerCheck = () => writerCheckFor(task, service, node.id, tx);
+  if (!stays(service) || (!hasPinRecords(tx) && staysByDefault(service))) return { writerCheck: writerCheck() };
   const before = storedPins(tx);
   const { bound, taken } = bindingOf(task, service, before, tx);
   if (!allows(bound, node) || taken.has(node.id)) return undefined;
-  if (hasPinRecords(tx)) {
-    const wait =
-      writerWait(task, service, tx) ?? replicaWait(task, service, tx) ?? writerWaitOn(node.id, task, service, tx);
-    if (wait) return undefined;
-    admitWriter(tx, task, service);
-    if (replicasOf(service) > 1 && isFurtherReplica(task, service, tx)) endSingleReplica(tx, service, () => true);
-  }
+  if (hasPinRecords(tx) && (replicaWait(task, service, tx) ?? writerWaitOn(node.id, task, service, tx)))
+    return undefined;
   const pins = withPins(before, service, task, node);
   writePins(tx, withUnanswered(pins, nameOf(service), task, remarks?.unanswered ?? []));
+  if (hasPinRecords(tx)) {
+    const assigned = { ...task, nodeId: node.id };
+    recordMounts(tx, assigned, service);
+    if (!knowsDatabases(tx)) listWriter(tx, assigned, service);
+  }
   return {
+    writerCheck: writerCheck(),
     keptHostname: keptHostnameFor(task, service, tx),
     startCheck: startCheckFor(task, service, node, tx),
     startNote: remarks?.note ?? "",
-    startWarning: [remarks?.warning, secondWriter].filter(Boolean).join("; "),
+    startWarning: remarks?.warning ?? "",
     requiredVolumes: requiredVolumes(pins, task, node.id),
     requiredData: requiredData(bound, node.id),
   };
@@ -113,11 +115,14 @@ export function freesPinned(change: StoreChange): boolean {
   if (kind === "service") {
     if (!old || change.action === "remove") return stays(object);
     const isSame =
-      sameList(pinnedBy(old), pinnedBy(object)) && sameList(old.volumesWithOptions, object.volumesWithOptions);
+      sameList(pinnedBy(old), pinnedBy(object)) &&
+      sameList(old.volumesWithOptions, object.volumesWithOptions) &&
+      sameList(old.localDirectories, object.localDirectories);
     return !isSame || (stays(object) && old.spec !== object.spec);
   }
   const { before = [], after = [] } = pinsChangedBy(change) ?? {};
-  if (before.some((pin, at) => after[at]?.nodeId !== pin.nodeId || after[at]?.displaced !== pin.displaced)) return true;
+  const placeOf = (pin: VolumePin | undefined) => [pin?.nodeId, pin?.displaced, pin?.vacating].join();
+  if (before.some((pin, at) => placeOf(after[at]) !== placeOf(pin))) return true;
   if (kind !== "cluster") return false;
   const waits = (cluster: typeof old) => JSON.stringify([volumeHolds(cluster), cluster?.schemaVersion]);
   return waits(object) !== waits(old);

@@ -5,12 +5,13 @@ import { AnnotationsSchema, type Mount } from "#proto/docker/swarmkit/types_pb.j
 import { shown } from "../../../../../base/text.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
-import { type TaskStorage, isBindPath } from "../../../../volumes/storage.ts";
+import { isBindPath, type TaskStorage, writtenStorage } from "../../../../volumes/storage.ts";
+import { isJob } from "../../../common/tasks.ts";
+import { databasePins } from "../pins/directories.ts";
 import { groupMembers, groupVolumes } from "../pins/groups.ts";
-import { allowsMultipleWriters, coveredStorage, modelTask } from "../pins/pinned.ts";
+import { allowsMultipleWriters, coveredStorage, looseDirectories, modelTask } from "../pins/pinned.ts";
 import { boundBy, excludesNode, sharesVolumesWithReplicas } from "../pins/pins.ts";
-import { writtenStorage } from "../writers/programs.ts";
-import { separatesReplicas } from "../writers/replicas.ts";
+import { databaseMounts, separatesReplicas } from "../writers/replicas.ts";
 
 export interface Binding {
   /** The task with only the mounts that decide its node. Before its first pin, those may include its group's volumes. */
@@ -30,6 +31,7 @@ function withMounts(task: Task, mounts: Mount[], sharing: "shared" | "separate")
   if (spec?.runtime.case !== "container") return task;
   return {
     ...task,
+    keptVolumes: [],
     spec: { ...spec, runtime: { case: "container", value: { ...spec.runtime.value, mounts } } },
     serviceAnnotations: {
       ...serviceAnnotations,
@@ -38,11 +40,42 @@ function withMounts(task: Task, mounts: Mount[], sharing: "shared" | "separate")
   };
 }
 
-function replicasShareNode(service: Service, members: readonly Service[], own: readonly VolumePin[]): boolean {
+const isSingle = (own: readonly VolumePin[]): boolean =>
+  own.length > 0 && own.every(({ spreads, nodeId }) => !spreads && nodeId === own[0]?.nodeId);
+
+function replicasShareNode(
+  service: Service,
+  members: readonly Service[],
+  own: readonly VolumePin[],
+  view: Reader,
+): boolean {
   if (separatesReplicas(service)) return false;
   if (allowsMultipleWriters(service) || sharesVolumesWithReplicas(modelTask(service))) return true;
   // Replicas that are spread already may be a cluster, which a reader must not turn into writers of one volume.
-  return members.length > 0 && new Set(own.map(({ nodeId }) => nodeId)).size <= 1;
+  if (new Set(own.map(({ nodeId }) => nodeId)).size > 1) return false;
+  if (databaseMounts(service, view).some(({ isLikely }) => isLikely)) return false;
+  return members.length > 0 || (isSingle(own) && !isJob(service));
+}
+
+/** Unrelated services mount the same paths, so a new slot follows only a database in one, or its own single replica. */
+function followedDirectory(task: Task, service: Service, own: readonly VolumePin[], view: Reader): VolumePin[][] {
+  for (const storage of separatesReplicas(service) ? [] : coveredStorage(task, service)) {
+    if (!isBindPath(storage.source)) continue;
+    const replicas = own.filter(({ source }) => source === storage.source);
+    if (isSingle(replicas) && !isJob(service) && !allowsMultipleWriters(service)) return [replicas];
+    const pins = databasePins({ task, service, storage }, view);
+    const sameSlot = pins.filter(({ slot }) => slot === task.slot);
+    if (sameSlot.length > 0) return [sameSlot];
+    if (pins.length > 0 && replicas.length === 0) return [pins];
+  }
+  return [];
+}
+
+/** A directory without a database does not keep a slot from its volumes. */
+function withoutYielding(bound: VolumePin[][], loose: readonly string[]): VolumePin[][] {
+  const firm = bound.filter(([pin]) => !loose.includes(pin?.source ?? ""));
+  const fits = ({ nodeId }: VolumePin) => firm.every((pins) => pins.some((pin) => pin.nodeId === nodeId));
+  return bound.filter((pins) => firm.includes(pins) || pins.some(fits));
 }
 
 function exclusionWarning(excluded: readonly VolumePin[]): string {
@@ -73,12 +106,18 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
     );
     const isNew = ({ source }: VolumePin) => !bound.flat().some((pin) => pin.source === source);
     const warning = exclusionWarning(direct.filter((pin) => isExcluded(pin) && isNew(pin)));
-    return { model, bound, followers: [], taken: new Set(), warning };
+    return {
+      model,
+      bound: withoutYielding(bound, looseDirectories(task, service)),
+      followers: [],
+      taken: new Set(),
+      warning,
+    };
   }
 
   // A task of an earlier version may mount nothing that ties it to its service's present group.
   const members = storage.length > 0 ? groupMembers(service, view) : [];
-  const sharing = replicasShareNode(service, members, own) ? "shared" : "separate";
+  const sharing = replicasShareNode(service, members, own, view) ? "shared" : "separate";
   const spreads = sharing === "separate" && own.length > 0;
   const model = withMounts(task, mounts, sharing);
   const written = new Set(writtenStorage(model).flatMap(({ source, isLocalVolume }) => (isLocalVolume ? source : [])));
@@ -89,7 +128,8 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
     !isExcluded(pin) && !(spreads && pin.serviceName !== name && isOfOtherReplica(pin));
   const followed = direct.filter(isFollowed);
   // A further replica that spreads follows nothing but a pin of its own slot number.
-  const bound = boundBy(followed, name, model).filter(([pin]) => !spreads || pin?.slot === task.slot);
+  const byVolumes = boundBy(followed, name, model).filter(([pin]) => !spreads || pin?.slot === task.slot);
+  const bound = byVolumes.length > 0 ? byVolumes : followedDirectory(task, service, own, view);
   const warning = own.length + bound.length > 0 ? "" : exclusionWarning(direct.filter(isExcluded));
   if (bound.length > 0 || spreads || members.length === 0) return { model, bound, followers: [], taken, warning };
 

@@ -9,8 +9,10 @@ import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { isBindPath, storageName } from "../../../../volumes/storage.ts";
 import { hasStarted, isJob } from "../../../common/tasks.ts";
+import { isReleasedForUpdate, pinInputs } from "../pins/excluded-data.ts";
 import { modelTask, stays } from "../pins/pinned.ts";
 import { hasPinRecords } from "../pins/records.ts";
+import { separationWait } from "../writers/replicas.ts";
 import { writerWait } from "../writers/waits.ts";
 import { bindingOf } from "./binding.ts";
 
@@ -56,9 +58,12 @@ export function blockedUpdateWait(
   if (!stays(service) || isJob(service) || !hasPinRecords(view) || task.desiredState === TaskState.REMOVE)
     return undefined;
   if (!hasStarted(task) && !task.keptVersion && !task.predecessor) return undefined;
-  const waitOf = (version: Task) =>
-    writerWait(version, service, view) ??
-    splitDataWait(bindingOf(version, service, pins(), view).bound, nameOf(service), view);
-  const wait = waitOf({ ...modelTask(service), slot: task.slot });
-  return wait && !waitOf(task) ? wait : undefined;
+  const waitOf = (version: Task) => {
+    const { bound } = bindingOf(version, service, pins(), view);
+    return writerWait(version, service, bound, view) ?? splitDataWait(bound, nameOf(service), view);
+  };
+  const next = { ...modelTask(service), slot: task.slot };
+  const wait = waitOf(next) ?? separationWait(next, service, view);
+  // A slot that was released for this update has no data with which its version could go on.
+  return wait && !waitOf(task) && !isReleasedForUpdate(task, pinInputs(service, view)) ? wait : undefined;
 }

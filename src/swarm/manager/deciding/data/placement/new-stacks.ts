@@ -1,13 +1,12 @@
 /**
  * Delays a new stack's tasks until its groups, and the room that its pinned slots need, are known. The stock client
- * creates a file's services one by one, in any order, and does not say which they are. `skein deploy` names the groups.
+ * creates a file's services one by one, in any order, and does not say which they are.
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Clock } from "../../../../../base/time/clock.ts";
-import { isComposeService } from "../../../../specs/compose-services.ts";
 import { stackOf } from "../../../../specs/start-order.ts";
 import type { Reader } from "../../../../store/memory.ts";
-import { groupVolumes, peerNames } from "../pins/groups.ts";
+import { groupVolumes } from "../pins/groups.ts";
 import { canBePinned, isPinTurnedOff, plainVolumes } from "../pins/pinned.ts";
 import { allPins } from "../pins/records.ts";
 import { needsRoom } from "./kept-room.ts";
@@ -15,10 +14,9 @@ import { needsRoom } from "./kept-room.ts";
 const QUIET_MS = 3_000;
 
 function mayJoinGroup(task: Task, service: Service, view: Reader): boolean {
-  if (!canBePinned(service) || isPinTurnedOff(service)) return false;
+  if (!canBePinned(service) || isPinTurnedOff(service) || view.all("node").length === 1) return false;
   // A reader is not pinned until its writer exists.
-  if (groupVolumes(task, service).length + plainVolumes(task, service).length === 0) return false;
-  return !isComposeService(service) || !peerNames(service).every((name) => view.byName("service", name));
+  return groupVolumes(task, service).length + plainVolumes(task, service).length > 0;
 }
 
 /** A stack that is deployed again may create its pinned services last. */
@@ -50,7 +48,6 @@ export class NewStacks {
       for (const id of taskIds) this.#retry(id);
     };
     this.#growing.set(stack, { cancel: this.#clock.after(QUIET_MS, end), taskIds });
-    if (isComposeService(service)) for (const id of taskIds) this.#retry(id);
   }
 
   /** Whether a task that no pin places must wait. If so, it is retried afterwards. */

@@ -10,32 +10,32 @@ import {
   type VolumePin,
   VolumePinSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
-import { KnownCopies } from "../../../../volumes/copies.ts";
-import { storageName } from "../../../../volumes/storage.ts";
+import { nameOf, nodeNameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { isAccessTask } from "../../../../volumes/access.ts";
+import { KnownCopies } from "../../../../volumes/copies.ts";
+import { storageName } from "../../../../volumes/storage.ts";
 import { isLost } from "../../../common/tasks.ts";
+import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { placeAvoidingPressure } from "../../scheduler/disk-pressure.ts";
+import { FilterPipeline } from "../../scheduler/filters.ts";
+import type { NodeInfo } from "../../scheduler/nodes.ts";
+import { type Placed, placeTasks } from "../../scheduler/place.ts";
 import { awaitedNode } from "../copies/awaited.ts";
 import { pinsForJob } from "../moves/first-restore.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
 import { migrationWait } from "../pins/before-migration.ts";
-import { serviceForTask, stays, coveredStorage, staysByDefault } from "../pins/pinned.ts";
+import { coveredStorage, serviceForTask, stays, staysByDefault } from "../pins/pinned.ts";
+import { allows, excludesNode, pinnedSources, storedPins, withPins } from "../pins/pins.ts";
 import { hasPinRecords } from "../pins/records.ts";
 import { replicaWait } from "../writers/replicas.ts";
 import { writerWait, writerWaitOn } from "../writers/waits.ts";
 import { placeAccessJob } from "./access-placement.ts";
 import { type Binding, bindingOf } from "./binding.ts";
+import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch, volumesWithOptions } from "./first-pin.ts";
 import type { NewStacks } from "./new-stacks.ts";
 import { placeAfterPredecessor } from "./predecessor.ts";
-import { placeAvoidingPressure } from "../../scheduler/disk-pressure.ts";
-import { FilterPipeline } from "../../scheduler/filters.ts";
-import type { NodeInfo } from "../../scheduler/nodes.ts";
-import { type Placed, placeTasks } from "../../scheduler/place.ts";
-import { nodeNameOf, nameOf } from "../../../../status/names.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch, volumesWithOptions } from "./first-pin.ts";
 import type { VolumeSearches } from "./volume-searches.ts";
-import { storedPins, allows, withPins, excludesNode, pinnedSources } from "../pins/pins.ts";
 import { movedAwayText, pinWaitText } from "./wait-texts.ts";
 
 export interface PinnedPlacement extends Placed {
@@ -166,10 +166,13 @@ export class PinnedPlacer {
 
   #placePinned(service: Service, task: Task, all: NodeInfo[], now: number): PinnedPlacement {
     const view = this.#view;
+    // A further replica has yet to get the anonymous volume in which the first has its database.
+    const further = hasPinRecords(view) && replicaWait(task, service, view);
+    if (further) return awaitingData(task, further);
     if (coveredStorage(task, service).length === 0) return this.#placeUnpinned(task, all, now);
     const binding = bindingOf(task, service, this.#pins, view);
     if (!hasPinRecords(view)) return this.#placeBeforeMigration(service, task, binding, all, now);
-    const reason = writerWait(task, service, view) ?? replicaWait(task, service, view);
+    const reason = writerWait(task, service, binding.bound, view);
     if (reason) return awaitingData(task, reason);
     if (binding.bound.length === 0 && this.#inputs?.stacks.delays(task, service, view)) return later;
     const eligible = all.filter(
@@ -177,9 +180,9 @@ export class PinnedPlacer {
     );
     const waits = new Map(
       eligible.flatMap((info) => {
+        if (binding.taken.has(info.node.id)) return [[info, separateText(service)] as const];
         const wait = isLost(info.node) ? undefined : writerWaitOn(info.node.id, task, service, view);
-        if (wait) return [[info, wait] as const];
-        return binding.taken.has(info.node.id) ? [[info, separateText(service)] as const] : [];
+        return wait ? [[info, wait] as const] : [];
       }),
     );
     const placed = this.#placeWithCopy(

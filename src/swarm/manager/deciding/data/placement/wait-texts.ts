@@ -4,8 +4,8 @@ import { nodeNameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { KnownCopies } from "../../../../volumes/copies.ts";
 import { isBindPath, storageName } from "../../../../volumes/storage.ts";
-import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { isInvalid, isLost } from "../../../common/tasks.ts";
+import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { adviceFor } from "../copies/advice.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { heldText } from "./access-placement.ts";
@@ -28,6 +28,9 @@ export function pinWaitText(
       .map(({ source }) => storageName(source)),
   );
   if (held.size > 0) return heldText([...held].join(" and "));
+  const vacating = bound.flat().find((pin) => pin.vacating);
+  if (vacating)
+    return `waiting for node ${vacating.hostname} to confirm that volume ${vacating.source} is empty, before it joins its group`;
   const known = copies();
   const displaced = bound.flat().find((pin) => pin.displaced);
   if (displaced) {

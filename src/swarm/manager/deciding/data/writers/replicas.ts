@@ -1,48 +1,66 @@
 /**
- * One replica stays one: a second would write beside a database, or serve under its name without its data. This module
+ * A database's one replica stays one: a second would write beside it, or serve under its name without its data. This module
  * is pure.
  */
-import type { PinRecord, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isDerivedVolumeName } from "../../../../specs/compose-services.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
-import type { Transaction } from "../../../../store/transaction.ts";
-import { isBindPath, storageName } from "../../../../volumes/storage.ts";
+import { storageName, type TaskStorage, writtenStorage } from "../../../../volumes/storage.ts";
 import { isJob } from "../../../common/tasks.ts";
-import { allowsMultipleWriters, modelTask } from "../pins/pinned.ts";
-import { pinnedSources, precedingSlots } from "../pins/pins.ts";
-import { pinRecordOf } from "../pins/records.ts";
-import { admission, editWriters, listedAs } from "./admission.ts";
-import { pinnedClaimsOf, writtenStorage } from "./programs.ts";
+import {
+  allowsMultipleWriters,
+  coveredStorage,
+  declaresDatabase,
+  looseDirectories,
+  modelTask,
+} from "../pins/pinned.ts";
+import { mayBeCluster, pinnedSources, pinsOfName, precedingSlots, sharesVolumesWithReplicas } from "../pins/pins.ts";
+import { allPins } from "../pins/records.ts";
+import { commandServer, mountOfPin, onlyShares, slotPin } from "./servers.ts";
 
 /** Whether the user has said that each replica has its own volumes. */
 export const separatesReplicas = ({ spec }: Service): boolean =>
   spec?.annotations?.labels["skein.replica.volumes"] === "separate" || spec?.task?.placement?.maxReplicas === 1n;
 
-function namesVolumesBySlot(service: Service): boolean {
-  const named = writtenStorage(modelTask(service)).filter(
-    ({ source, mount }) => !isBindPath(source) && !isDerivedVolumeName(mount.source),
-  );
-  const ofSecond = pinnedSources({ ...modelTask(service), slot: 2n });
-  return named.length > 0 && named.every(({ source }) => !ofSecond.includes(source));
-}
+const firstReplica = (service: Service, view: Reader): Task => ({
+  ...modelTask(service),
+  slot: precedingSlots(service, view)[0] ?? 1n,
+});
 
-export const hasWrittenData = ({ pins }: PinRecord): boolean => pins.some((pin) => !pin.provisional);
+/** The mounts on which the service's first replica has a database, or may have one. */
+export function databaseMounts(service: Service, view: Reader) {
+  const first = firstReplica(service, view);
+  const loose = looseDirectories(first, service);
+  return coveredStorage(first, service).flatMap((storage) => {
+    if (!storage.writable || loose.includes(storage.source)) return [];
+    const mount = mountOfPin(slotPin(first, service, storage.source, view), storage);
+    const isSeen = declaresDatabase(service) || Boolean(mount?.server && !mount.isPresumed);
+    const isLikely = isSeen || (!onlyShares(mount, first) && Boolean(mount?.server || commandServer(first)));
+    return isLikely || mount?.isWriter ? { storage, isSeen, isLikely } : [];
+  });
+}
 
 /** Says why the task must wait if it is not its service's first replica. */
 export function furtherReplicaWait(task: Task, service: Service, view: Reader): string | undefined {
   if (isJob(service) || allowsMultipleWriters(service) || separatesReplicas(service)) return undefined;
-  const claim = pinnedClaimsOf(task, service).find((candidate) => {
-    if (!hasWrittenData(pinRecordOf(candidate.source, view))) return false;
-    const result = admission(service, candidate, view);
-    // A service that waits for a writer will take its place.
-    return (result.waitsFor ? listedAs(result.waitsFor, candidate, view) : result.entry)?.isSingle;
+  const sources = pinnedSources(task);
+  if (sources.some((source) => slotPin(task, service, source, view))) return undefined;
+  const first = firstReplica(service, view);
+  const isNamedBySlot = ({ source, mount }: TaskStorage) =>
+    !sources.includes(source) && mount.source.includes("{{") && !isDerivedVolumeName(mount.source);
+  const hasSlotNames = writtenStorage(first).some(isNamedBySlot);
+  const isCluster = mayBeCluster(allPins(view), service, first);
+  const found = databaseMounts(service, view).find(({ storage, isSeen, isLikely }) => {
+    if (isNamedBySlot(storage) || (hasSlotNames && !isSeen)) return false;
+    const joins = sharesVolumesWithReplicas(first) && storage.isLocalVolume && sources.includes(storage.source);
+    return !isCluster || (joins && isLikely);
   });
-  if (!claim || namesVolumesBySlot(service)) return undefined;
+  if (!found) return undefined;
   return (
-    `waiting, because ${nameOf(service)} has had only one replica on ${storageName(claim.source)}, and a second ` +
-    "would corrupt a database or start without its data. For a cluster, set the label skein.replica.volumes=separate. " +
+    `waiting, because ${nameOf(service)} has had only one replica on the database in ${storageName(found.storage.source)}, ` +
+    "and a second would corrupt it or start without its data. For a cluster, set the label skein.replica.volumes=separate. " +
     "For files such as uploads, never for a database, set skein.placement.writers=multiple"
   );
 }
@@ -56,13 +74,32 @@ export function isFurtherReplica({ slot }: Task, service: Service, view: Reader)
   return tasks.some((other) => other.slot !== slot && other.desiredState < TaskState.REMOVE && comesFirst(other.slot));
 }
 
-export const replicaWait = (task: Task, service: Service, view: Reader): string | undefined => {
-  const wait = furtherReplicaWait(task, service, view);
-  return wait && isFurtherReplica(task, service, view) ? wait : undefined;
-};
-
-/** Records that the service has a second replica, on the lists for which `applies` holds. */
-export const endSingleReplica = (tx: Transaction, service: Service, applies: (record: PinRecord) => boolean): void =>
-  editWriters(tx, nameOf(service), (writer, record) =>
-    writer.isSingle && applies(record) ? { ...writer, isSingle: false } : writer,
+/** The pin of a lower slot whose volume the task's slot still shares, although the user keeps the replicas separate. */
+export function unseparatedPin(task: Task, service: Service, view: Reader): VolumePin | undefined {
+  const pins = separatesReplicas(service) && !isJob(service) ? pinsOfName(nameOf(service), view) : [];
+  const written = writtenStorage(task).flatMap(({ source, isLocalVolume }) => (isLocalVolume ? source : []));
+  const own = pins.filter(
+    ({ slot, source, nodeId }) => slot === task.slot && nodeId !== "" && written.includes(source),
   );
+  return pins.find(
+    (pin) => pin.slot < task.slot && own.some(({ source, nodeId }) => source === pin.source && nodeId === pin.nodeId),
+  );
+}
+
+export function separationWait(task: Task, service: Service, view: Reader): string | undefined {
+  const pin = unseparatedPin(task, service, view);
+  const slot = `${nameOf(service)}.${task.slot}`;
+  return (
+    pin &&
+    `waiting, because ${slot} shares volume ${pin.source} with ${pin.serviceName}.${pin.slot}, although the replicas are to be ` +
+      `separate. To give it an empty volume on another node, run 'skein service release ${slot}'`
+  );
+}
+
+/** A slot that ran is restarted even if it is not separate yet. Only its update waits. */
+export function replicaWait(task: Task, service: Service, view: Reader): string | undefined {
+  if (!isFurtherReplica(task, service, view)) return undefined;
+  return (
+    furtherReplicaWait(task, service, view) ?? (task.predecessor ? undefined : separationWait(task, service, view))
+  );
+}

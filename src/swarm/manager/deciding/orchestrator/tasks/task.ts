@@ -12,25 +12,25 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { EndpointSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import {
-  TaskState,
-  UpdateConfig_UpdateOrder,
   type Annotations,
   AnnotationsSchema,
+  TaskState,
+  UpdateConfig_UpdateOrder,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { sameList } from "../../../../../base/collections/list.ts";
 import { memoize } from "../../../../../base/collections/memo.ts";
 import { swarmId } from "../../../../../base/id.ts";
-import { hasFeature } from "../../../../specs/features.ts";
-import { hasPolicyLabels, policyRevision } from "../../../../policy/specs.ts";
-import { isStateful } from "../../../../volumes/storage.ts";
-import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
-import { needsSingleWriter } from "../../data/planning.ts";
-import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../../common/defaults.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { isOver, slotOf, stateOf, hasStarted, byAge, createdAt } from "../../../common/tasks.ts";
-import { canonicalTaskSpec } from "./canonical-spec.ts";
-import { isUpdateUnderWay, updateConfigOf } from "../updates/update-status.ts";
 import { taskLabelsKey } from "../../../../../base/labels/values.ts";
+import { hasPolicyLabels, policyRevision } from "../../../../policy/specs.ts";
+import { hasFeature } from "../../../../specs/features.ts";
+import { isStateful } from "../../../../volumes/storage.ts";
+import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../../common/defaults.ts";
+import { byAge, createdAt, hasStarted, isOver, slotOf, stateOf } from "../../../common/tasks.ts";
+import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
+import { keptVolumesOf, needsSingleWriter } from "../../data/planning.ts";
+import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { isUpdateUnderWay, updateConfigOf } from "../updates/update-status.ts";
+import { canonicalTaskSpec } from "./canonical-spec.ts";
 
 /** Caps the monitor period of a drain or rebalance: an operator is waiting, and a node's pinned tasks may be down. */
 const MAX_MOVE_MONITOR_MS = 30_000;
@@ -72,6 +72,7 @@ export function newTask(
     spec: spec?.task ?? {},
     specVersion: service.specVersion ?? {},
     annotations: {},
+    keptVolumes: keptVolumesOf(service).filter((volume) => volume.slot === slot),
     serviceAnnotations: spec?.annotations ?? {},
     meta: {
       createdAt: timestampFromMs(before.reduce((at, task) => Math.max(at, Math.floor(createdAt(task)) + 1), earliest)),

@@ -1,0 +1,135 @@
+/** A single replica stays with its local directory, and a database with its anonymous volume. */
+import assert from "node:assert/strict";
+import { serverMountOf } from "../fakes/databases.ts";
+import type { Definition } from "../scenario/workload.ts";
+import { type ScriptedWorld, script } from "./script.ts";
+
+const files = { mount: "local directory" } as const;
+const server = { database: "own image" } as const;
+const databases: Record<string, Definition> = {
+  "a bind mount": { ...files, ...server },
+  "its image's volume": { mount: "image's volume", ...server },
+  "a volume without a name": { mount: "anonymous volume", ...server },
+};
+
+const servedFrom = ({ swarm }: ScriptedWorld) =>
+  swarm.running.map((it) => `${serverMountOf(it)?.source} on ${it.host}`);
+
+for (const [where, a] of Object.entries(databases)) {
+  script(
+    `a database in ${where} keeps its files through a crash, an update, a prune, a drain and a scaling`,
+    { a: { ...a, startFirst: true } },
+    async (world) => {
+      const before = servedFrom(world);
+      const host = world.homeOf("a");
+      await world.play(
+        { fault: "container crash", host },
+        { do: "edit all and deploy" },
+        { do: "drain", host },
+        { do: "prune", host },
+      );
+      assert.match(world.shown("a"), new RegExp(`^waiting for node ${host}`));
+      await world.play({ do: "activate", host }, { do: "scale", service: "a", replicas: 3 });
+      assert.deepEqual(servedFrom(world), before);
+      assert.match(world.shown("a"), /has had only one replica/);
+      const { slots } = await world.finish(world.operator.call("GET", "/skein/v1/slots"));
+      const [{ pin, database }] = slots[0].volumes;
+      assert.deepEqual(
+        [slots[0].pinnedBy, pin, database],
+        [["default"], "pinned", { server: "PostgreSQL", knownFrom: "node" }],
+      );
+    },
+  );
+
+  script(
+    `a database in ${where} fails over with the label that turns its pin off`,
+    { a: { ...a, stay: false } },
+    async (world) => {
+      const host = world.homeOf("a");
+      await world.play({ do: "drain", host });
+      assert.notEqual(world.homeOf("a"), host);
+    },
+  );
+}
+
+script(
+  "a renamed database follows its bind mount, whatever its image, and waits for the old one",
+  { a: { ...files, ...server } },
+  async (world) => {
+    const before = servedFrom(world);
+    await world.play({ do: "rename", service: "a", to: "b", changesImage: true });
+    assert.match(world.shown("b"), /^waiting for service app_a, which writes to the database in bind mount/);
+    await world.play({ do: "deploy", prune: true }, { do: "deploy the first file" });
+    assert.deepEqual([servedFrom(world), world.nodesOf("a")], [before, []]);
+  },
+);
+
+script(
+  "a move copies a database's anonymous volume, and removing the service resets it",
+  { a: { mount: "image's volume", ...server } },
+  async (world) => {
+    const [before = ""] = servedFrom(world);
+    const to = world.homeOf("a") === "w1" ? "w2" : "w1";
+    await world.play({ do: "move", service: "a", to, wait: 30 });
+    assert.deepEqual(servedFrom(world), [before.replace(/\w+$/, to)]);
+    await world.play({ do: "stack rm" });
+    assert.deepEqual(world.cluster.pins, []);
+  },
+);
+
+script(
+  "a directory without a database pins one replica only, and keeps the update order",
+  { a: { ...files, startFirst: true } },
+  async (world) => {
+    const host = world.homeOf("a");
+    let overlap = 0;
+    world.swarm.onContainer("start", () => {
+      overlap = world.swarm.running.length;
+    });
+    await world.play({ do: "edit all and deploy" });
+    assert.deepEqual([overlap, world.nodesOf("a")], [2, [host]]);
+    await world.play({ do: "stack rm" }, { do: "drain", host }, { do: "deploy" });
+    assert.match(world.shown("a"), new RegExp(`^waiting for node ${host}, which has bind mount`));
+    await world.play({ do: "scale", service: "a", replicas: 3 });
+    assert.deepEqual([new Set(world.nodesOf("a")).size, world.cluster.pins], [3, []]);
+    await world.play({ do: "scale", service: "a", replicas: 1 });
+    assert.deepEqual(
+      world.cluster.pins.map(({ nodeId }) => nodeId),
+      world.nodesOf("a"),
+    );
+  },
+);
+
+for (const more of [{}, { secondMount: "static files" }] as const) {
+  script(
+    `a move leaves such a directory with a warning, given ${JSON.stringify(more)}`,
+    { a: { ...files, ...more } },
+    async (world) => {
+      const to = world.homeOf("a") === "w1" ? "w2" : "w1";
+      const plan = await world.finish(
+        world.operator.call("GET", `/skein/v1/services/app_a/move/plan?slot=1&node=${to}`),
+      );
+      assert.match(plan.warnings.join(), /writes to bind mount \S+, which is not copied/);
+      await world.play({ do: "move", service: "a", to, wait: 30 }, { do: "update --force", service: "a" });
+      assert.deepEqual(
+        [world.nodesOf("a"), [...new Set(world.cluster.pins.map(({ nodeId }) => nodeId))]],
+        [[to], [to]],
+      );
+    },
+  );
+}
+
+script("a move refuses a database in a bind mount", { a: { ...files, ...server } }, async (world) => {
+  await assert.rejects(
+    world.finish(world.operator.call("POST", "/skein/v1/services/app_a/move?slot=1")),
+    /only volumes can be moved/,
+  );
+});
+
+script(
+  "a directory on another file system, and a global service, are not pinned",
+  { a: { mount: "directory", ...server }, b: { ...files, mode: "global" } },
+  async (world) => {
+    assert.deepEqual(world.cluster.pins, []);
+  },
+);
