@@ -1,4 +1,4 @@
-/** Leadership passes back and forth between this version and 0.6, in the middle of each kind of replacement. */
+/** Leadership passes back and forth between this version and an earlier one, in the middle of each kind of replacement. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SCHEMA_VERSION, schemaPlugin, storedSchemaVersion } from "../../src/swarm/specs/schema-version.ts";
@@ -10,9 +10,9 @@ import type { Scenario, Step } from "../sim/scenario/types.ts";
 import type { Definition } from "../sim/scenario/workload.ts";
 import { simulate } from "../sim/simulate.ts";
 import { runScript } from "../sim/volume-rules/script.ts";
+import { playUpgrade, upgrades } from "../sim/volume-rules/upgrade.ts";
+import { RELEASE_0_6, RELEASE_0_7 } from "../support/earlier-version.ts";
 import { current, leaderCodeOf } from "./older-leader.ts";
-
-const RELEASE_0_6 = "f2eb8beb";
 
 /** A swarm of 0.6, whose manager `m2` has not been upgraded. */
 function beforeUpgrade(cluster: SimCluster): void {
@@ -87,8 +87,8 @@ for (const [name, { stack, steps, result }] of Object.entries(cases)) {
 const withVolumes: Record<string, Scenario["stack"]> = {
   "a database, and replicas with a volume each": { a: { mount: "volume" }, b: { mount: "volume", replicas: 3 } },
   "services with the label, and a waiting twin": {
-    a: { mount: "shared volume", stay: true, fromCompose: false },
-    b: { mount: "shared volume", stay: true, fromCompose: false, twin: true },
+    a: { mount: "shared volume", database: "usual image", stay: true, fromCompose: false },
+    b: { mount: "shared volume", database: "usual image", stay: true, fromCompose: false, twin: true },
     c: { mount: "directory", stay: true },
   },
   "roles on one volume, and their reader": {
@@ -116,6 +116,17 @@ for (const [name, stack] of Object.entries(withVolumes)) {
       },
       { prepare: ({ cluster }) => beforeUpgrade(cluster) },
     );
+  });
+}
+
+for (const [name, upgrade] of Object.entries(upgrades)) {
+  test(`the upgrade from 0.7 of ${name}`, async (t) => {
+    const versions = { current, "0.7": await leaderCodeOf(RELEASE_0_7) };
+    let code = current;
+    t.mock.method(leaderCode, "next", () => code);
+    await playUpgrade(upgrade, (version) => {
+      code = versions[version];
+    });
   });
 }
 

@@ -1,8 +1,10 @@
 /** A store as version 0.6 left it gets its pins and writers once all managers have this version. Nothing restarts. */
 import assert from "node:assert/strict";
+import { test } from "node:test";
 import { SCHEMA_VERSION, schemaPlugin } from "../../../src/swarm/specs/schema-version.ts";
 import type { Scenario } from "../scenario/types.ts";
-import { later, type ScriptedWorld, script } from "./script.ts";
+import { type ScriptedWorld, script } from "./script.ts";
+import { playUpgrade, upgrades } from "./upgrade.ts";
 
 const role = (release: number) => ({ mount: "shared volume", twin: true, release }) as const;
 const stack = { a: { mount: "shared volume" }, b: role(1), c: { mount: "directory", stay: true } } as const;
@@ -52,7 +54,7 @@ for (const [name, services] of Object.entries(stacks)) {
     const [pins, containers] = [pinsOf(world), world.containerIds];
     const nodes = world.nodesOf("a", "b", "c");
     await downgrade(world);
-    await world.play(later);
+    await world.play({ do: "back up" });
     assert.equal(schemaVersion(world), 0);
     await restartAs(world, "current");
     assert.deepEqual([schemaVersion(world), pinsOf(world), world.containerIds], [SCHEMA_VERSION, pins, containers]);
@@ -62,23 +64,29 @@ for (const [name, services] of Object.entries(stacks)) {
   });
 }
 
-script("with a manager of 0.6, a task is replaced on its own node, and only a new slot waits", stack, async (world) => {
-  const nodes = world.nodesOf("a", "b", "c");
-  const host = world.homeOf("a");
-  await downgrade(world);
-  await world.play(
-    { do: "edit all and deploy", wait: 30 },
-    { fault: "power loss", host, seconds: 45, wait: 75 },
-    { do: "drain", host, wait: 30 },
-    { do: "activate", host },
-    { do: "scale", service: "a", replicas: 2 },
-  );
-  assert.deepEqual([world.nodesOf("a", "b", "c"), world.cluster.view.all("pin")], [nodes, []]);
-  assert.match(world.shown("a"), /waiting for all managers .* upgrade Skein on m2/);
-  await restartAs(world, "current");
-  assert.deepEqual(world.nodesOf("a", "b", "c"), nodes);
-  assert.match(world.shown("a"), /has had only one replica/);
-});
+const withDatabase = { ...stack, a: { mount: "volume", database: "own image" } } as const;
+
+script(
+  "with a manager of 0.6, a task is replaced on its own node, and only a new slot waits",
+  withDatabase,
+  async (world) => {
+    const nodes = world.nodesOf("a", "b", "c");
+    const host = world.homeOf("a");
+    await downgrade(world);
+    await world.play(
+      { do: "edit all and deploy", wait: 30 },
+      { fault: "power loss", host, seconds: 45, wait: 75 },
+      { do: "drain", host, wait: 30 },
+      { do: "activate", host },
+      { do: "scale", service: "a", replicas: 2 },
+    );
+    assert.deepEqual([world.nodesOf("a", "b", "c"), world.cluster.view.all("pin")], [nodes, []]);
+    assert.match(world.shown("a"), /waiting for all managers .* upgrade Skein on m2/);
+    await restartAs(world, "current");
+    assert.deepEqual(world.nodesOf("a", "b", "c"), nodes);
+    assert.match(world.shown("a"), /has had only one replica/);
+  },
+);
 
 script("a slot on a drained node is pinned where it last served", stack, async (world) => {
   const host = world.homeOf("a");
@@ -103,7 +111,7 @@ script("a service at 0 replicas finds its files", { a: { mount: "volume" } }, as
 
 script(
   "a renamed database that waits continues to wait",
-  { a: { mount: "volume", stay: true, fromCompose: false } },
+  { a: { mount: "volume", database: "own image", stay: true, fromCompose: false } },
   async (world) => {
     await world.play({ do: "rename", service: "a", to: "b" });
     await downgrade(world);
@@ -146,3 +154,7 @@ script("a backup of 0.6 is migrated again after its restore", stack, async (worl
   await world.play({ do: "back up", wait: 45 });
   assert.deepEqual([schemaVersion(world), pinsOf(world), world.containerIds], [SCHEMA_VERSION, pins, containers]);
 });
+
+// Here this version leads throughout. `seeds/older-leader` plays the same with the code of 0.7.
+for (const [name, upgrade] of Object.entries(upgrades))
+  test(`the upgrade from 0.7 of ${name}`, () => playUpgrade(upgrade, () => {}));

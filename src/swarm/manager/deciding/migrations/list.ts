@@ -2,6 +2,7 @@
  * The migrations of the swarm's store, oldest first. A store of schema version N has completed the first N, so a
  * released entry is never moved or removed. Append a new one here, and its name to `specs/schema-version.ts`.
  */
+import { missingWriters } from "./databases.ts";
 import { missingSlotRecords } from "./slot-records.ts";
 import type { Migration } from "./types.ts";
 import { missingPinRecords } from "./volumes.ts";
@@ -22,6 +23,6 @@ export const migrations: readonly Migration[] = [
     name: "databases",
     description: "record the writers of databases in their pins, and drop the lists of admitted writers",
     writesEarly: true,
-    remaining: () => [],
+    remaining: missingWriters,
   },
 ];

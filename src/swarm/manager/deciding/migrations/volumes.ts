@@ -24,6 +24,7 @@ import { modelTask, plainVolumes, slotModels, stays, staysByDefault } from "../d
 import { pinsOfName, placeOfPin } from "../data/pins/pins.ts";
 import { allPins, pinRecordOf } from "../data/pins/records.ts";
 import { listedPrograms } from "../data/pins/writer-lists.ts";
+import { withListedWriters } from "./databases.ts";
 import type { MigrationWrite } from "./types.ts";
 
 /** The services with what their tasks have reported, and with the readers of pinned volumes marked. */
@@ -112,7 +113,7 @@ export function* missingPinRecords(view: Reader): Iterable<MigrationWrite> {
   for (const { id, source } of view.all("pin")) if (!pins.get(source)?.length) yield { kind: "pin", remove: id };
   for (const [source, own] of pins) {
     const stored = pinRecordOf(source, view);
-    const record = { ...stored, pins: own, writers: writers.get(source) ?? [] };
+    const record = withListedWriters({ ...stored, pins: own, writers: writers.get(source) ?? [] }, view);
     if (own.length > 0 && !equals(PinRecordSchema, stored, record)) yield { kind: "pin", put: record };
   }
   for (const service of services)
