@@ -5,9 +5,10 @@ import { create } from "@bufbuild/protobuf";
 import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Service, ServiceSchema, VolumeCopySchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { MountSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { MountSchema, MountStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { volumePerSlot } from "../../../src/cli/deploy/translate/replica-volumes.ts";
-import { recordVolumesWithOptions } from "../../../src/swarm/manager/deciding/data/pins/changes.ts";
+import { announceDirectoryPins } from "../../../src/swarm/manager/deciding/data/pins/announcement.ts";
+import { recordTaskStatus, recordVolumesWithOptions } from "../../../src/swarm/manager/deciding/data/pins/changes.ts";
 import { endDeletedVolume } from "../../../src/swarm/manager/deciding/data/pins/deleted-volumes.ts";
 import { pinnedBy } from "../../../src/swarm/manager/deciding/data/pins/pinned.ts";
 import { pinnedSources } from "../../../src/swarm/manager/deciding/data/pins/pins.ts";
@@ -81,6 +82,45 @@ test("only a plain volume that the service writes pins it", async (t) => {
     world.control.pins().map(({ source }) => source),
     ["own", "/srv/db"],
   );
+});
+
+test("a local directory below /etc or /var/log pins only a database, and an upgrade announces those that may", async (t) => {
+  const world = await databaseSwarm(t);
+  const on = (name: string, source: string, image = "app") =>
+    world.deploy({ name, image, mounts: [{ ...bind, source }] });
+  const services = [
+    await on("settings", "/etc/local/app"),
+    await on("logs", "/var/log/local/app"),
+    await on("db", "/etc/local/db", "postgres"),
+    await on("files", "/etcetera/local/app"),
+  ];
+  assert.deepEqual(
+    services.map((service) => origins(world, service)),
+    [[], [], ["default"], ["default"]],
+  );
+  assert.match(
+    announceDirectoryPins(services)[0]?.change ?? "",
+    /: db \(.etc.local.db\), files \(.etcetera.local.app\)$/,
+  );
+});
+
+test("a node cannot make a slot keep a named volume", async (t) => {
+  const world = await databaseSwarm(t);
+  const db = await world.deploy({ mounts: [] });
+  const report = (anonymousVolume: string) =>
+    world.store.update((tx) => {
+      const before = world.task(db);
+      const mounts = create(MountStatusSchema, {
+        database: { server: "PostgreSQL", mounts: [{ target: "/data", anonymousVolume }] },
+      });
+      const task = { ...before, status: before.status && { ...before.status, mounts } };
+      tx.update("task", task);
+      recordTaskStatus(tx, before, task, 0);
+    });
+  await report("orders");
+  assert.deepEqual(origins(world, db), []);
+  await report("a".repeat(64));
+  assert.deepEqual(origins(world, db), ["default"]);
 });
 
 test("the commands override the label, and outlast the service", async (t) => {
