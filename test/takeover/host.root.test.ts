@@ -119,7 +119,7 @@ for (const variant of dockerVariants.toReversed()) {
       const rules = await sh("iptables-save");
       assert.doesNotMatch(rules, /DOCKER(?!-USER)|MASQUERADE/);
       assert.match(rules, /-A DOCKER-USER -s 192\.0\.2\.1/);
-      assert.equal(await sh(`ls ${lab.host("host").runDir}/docker/netns | grep -v default`), "");
+      assert.equal(await sh(`find ${lab.host("host").runDir}/docker/netns -type f ! -name default`), "");
     });
 
     test("back brings new, changed and removed objects to Docker, and removes Skein's remains", async () => {

@@ -56,6 +56,8 @@ for (const variant of dockerVariants.slice(1).toReversed()) {
       await host.docker(`run --name source ${BOX} touch /new`);
       await host.docker("commit source committed");
       await sh(`${docker} export source | ${docker} import - imported; ${docker} rm source`);
+      await sh(`${docker} export $(${docker} create imported true) | ${docker} import -m base - base`);
+      await sh(`printf 'FROM base\\nCOPY Dockerfile /' | ${docker} build -f - .`);
       const services = Object.fromEntries(
         ["built", "imported"].map((image) => [image, { image, command: ["sh", "-c", IDLE] }]),
       );
@@ -123,6 +125,9 @@ for (const variant of dockerVariants.slice(1).toReversed()) {
         assert.match((await create(image)).stderr, /needs no registry/);
         await eventually(`${image} runs`, async () => (await lab.ok("worker", "ps", "-qf", `name=${image}`)) !== "");
       }
+      // BuildKit labels a base image as if it had been pulled.
+      await create("base");
+      await eventually("base runs", async () => (await lab.ok("worker", "ps", "-qf", "name=base")) !== "");
       const pushed = await create("pushed", `${REGISTRY}/pushed`);
       assert.equal(pushed.code, 0);
       assert.doesNotMatch(pushed.stderr, /needs no registry/);

@@ -50,7 +50,7 @@ export async function inspectDockerImage(docker: EngineClient, ref: string): Pro
 
 /**
  * Selects the repo digests that no registry is known to have. containerd's store shows a digest for every tag, but
- * labels only what was pulled or pushed with its repositories. Docker's own store has no other digests than those.
+ * labels only what was pulled, pushed or built upon with its repositories. Docker's own store has no other digests than those.
  */
 export async function unpublishedDigests(info: HostEngineInfo, names: readonly string[]): Promise<Set<string>> {
   const unpublished = new Set<string>();

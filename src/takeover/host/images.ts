@@ -29,6 +29,11 @@ import { flattenContainer, flattenImage } from "./flatten.ts";
 /** The listed images, and the intermediate ones that `used` names. */
 async function imagesOf(client: EngineClient, used: readonly string[]): Promise<InventoryImage[]> {
   const images = await listImages(client);
+  // containerd's store lists an image's digest in only one of its repositories.
+  for (const image of images) {
+    const inspected = (await client.find(`/images/${image.Id}/json`, listedImage))?.RepoDigests ?? [];
+    image.RepoDigests = [...new Set([...image.RepoDigests, ...inspected.filter((name) => name.includes("@sha256:"))])];
+  }
   const listed = new Set(images.map(({ Id }) => Id));
   for (const id of new Set(used.filter((usedId) => !listed.has(usedId)))) {
     const image = await client.find(`/images/${id}/json`, listedImage);
@@ -55,10 +60,16 @@ async function copyEach(
   }
 }
 
-/** Copies an image, or one platform of it, and returns its ID in Skein. */
-async function transfer(docker: EngineClient, id: string, store: ImageStore, platform?: Platform): Promise<string> {
+/** Copies an image, or one platform of it, and returns its ID in Skein. `select` is passed to the store's `load`. */
+async function transfer(
+  docker: EngineClient,
+  id: string,
+  store: ImageStore,
+  platform?: Platform,
+  select: readonly Platform[] = [],
+): Promise<string> {
   const query = new URLSearchParams({ names: id, ...(platform && { platform: JSON.stringify(platform) }) });
-  const [loaded = ""] = await store.load(await docker.send("GET", `/images/get?${query}`));
+  const [loaded = ""] = await store.load(await docker.send("GET", `/images/get?${query}`), undefined, select);
   const image = await store.find(loaded);
   if (!image) throw notFound("Docker's archive contains no image");
   return image.id;
@@ -74,9 +85,12 @@ async function copyImage(
   // Docker is in use, so the image may have been removed since it was listed.
   const image = await inspectDockerImage(docker, id);
   if (!image) return undefined;
+  const [first] = image.variants;
+  // A load that selects a platform keeps the original manifest, which other nodes need to fetch the image by its digest.
+  const select = first?.manifest === image.id ? [normalPlatform(first.platform)] : [];
   try {
     // Docker's archive describes this host's platform if the index lists it, even if another one was pulled.
-    return await transfer(docker, id, store, image.isPartial ? image.variants[0]?.platform : undefined);
+    return await transfer(docker, id, store, image.isPartial ? first?.platform : undefined, select);
   } catch (error) {
     if (!/is missing|content digest .* not found/.test(messageOf(error))) throw error;
     out.say("    Docker cannot save all its layers, so its files are copied as one layer");
