@@ -1,24 +1,27 @@
-/** What `skein hosts upgrade` says about the services that an upgrade from 0.6 will pin. */
+/** What `skein hosts upgrade` says about the services that an upgrade will pin. */
 import { create } from "@bufbuild/protobuf";
 import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { serviceSpec, serviceSpecToProto } from "../../api/swarm/convert/service.ts";
 import { call } from "../../base/engine-client.ts";
 import { list, str, struct } from "../../base/go-json.ts";
-import { announceDefaultPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
-import { schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
+import { announceDefaultPins, announceDirectoryPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
+import { type MigrationName, schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
 import type { ExistingSwarm, ListedNode } from "./swarm.ts";
 
 const serviceList = list(struct({ ID: str, Spec: serviceSpec }));
 
-/** Returns no lines if every manager has default pins already. */
+/** Returns no lines if every manager has these pins already. */
 export async function defaultPinLines(
   swarm: Pick<ExistingSwarm, "manager"> & { nodes: readonly Pick<ListedNode, "isManager" | "schemaVersion">[] },
 ): Promise<string[]> {
-  if (swarm.nodes.every((node) => !node.isManager || node.schemaVersion >= schemaVersionAfter("volumes"))) return [];
+  const isDue = (name: MigrationName) =>
+    swarm.nodes.some((node) => node.isManager && node.schemaVersion < schemaVersionAfter(name));
+  if (!isDue("databases")) return [];
   const services = serviceList(await call(swarm.manager, { path: "/services" }), "").map(({ ID, Spec }) =>
     create(ServiceSchema, { id: ID, spec: serviceSpecToProto(Spec) }),
   );
-  return announceDefaultPins(services).flatMap(({ change, remedy }) => [
+  const changes = [...(isDue("volumes") ? announceDefaultPins(services) : []), ...announceDirectoryPins(services)];
+  return changes.flatMap(({ change, remedy }) => [
     `Once all managers are upgraded, ${change}`,
     `  To keep the earlier behaviour: ${remedy}.`,
   ]);

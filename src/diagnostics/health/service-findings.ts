@@ -18,8 +18,8 @@ const dataCodes = {
 
 /** The waits that protect data. Each message names the command or label that ends it. */
 const HELD_STARTS = [
-  /^waiting for (its files:|a choice between|(service|container) \S+, which writes|another node:|all managers)/,
-  /^waiting, because \S+ has had only one replica/,
+  /^waiting for (its files:|a choice between|(service |container )?\S+, which (writes|runs)|another node:|all managers)/,
+  /^waiting, because \S+ (has had only one replica|shares volume)/,
   /^waiting for .*: no node has them all/,
 ];
 

@@ -33,11 +33,18 @@ function withSightings(before: DatabaseStatus | undefined, seen: SeenDatabases):
 
 function waitText(other: ServerBeside, { serviceAnnotations }: Task): string {
   const service = other.labels[SERVICE_NAME_LABEL];
-  const [who, remedy] = other.isTask
-    ? [`${service}.${slotOf(other)}`, `remove the service ${service}`]
-    : [`container ${other.name}`, `run 'docker rm --force ${other.name}' on the task's node`];
+  if (other.isTask && service === serviceAnnotations?.name) {
+    return (
+      `waiting for ${service}.${slotOf(other)}, which runs ${other.server} on ${storageName(other.source)}. ` +
+      "Scale the service back, or give a cluster the label skein.replica.volumes=separate"
+    );
+  }
+  const who = other.isTask ? `service ${service}` : `container ${other.name}`;
+  const remedy = other.isTask
+    ? `'docker service rm ${service}'`
+    : `'docker rm --force ${other.name}' on the task's node`;
   return (
-    `waiting for ${who}, which runs ${other.server} on ${storageName(other.source)}. If this service replaces it, ${remedy}. ` +
+    `waiting for ${who}, which runs ${other.server} on ${storageName(other.source)}. If this service replaces it, run ${remedy}. ` +
     `If it is no server, mount the files read-only, or give ${serviceAnnotations?.name} the label skein.placement.writers=multiple`
   );
 }

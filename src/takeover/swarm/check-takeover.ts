@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { messageOf } from "../../base/errors.ts";
-import { announceDefaultPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
+import { announceDefaultPins, announceDirectoryPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
 import { requiredEncryptionOf, spiFixFor } from "../../swarm/manager/deciding/overlay/encryption.ts";
 import { unlockKeyOf } from "../../swarm/manager/membership/keys/autolock.ts";
 import { supportedVersionOf } from "../../swarm/store/etcd/version.ts";
@@ -119,7 +119,9 @@ async function managerFindings(
     );
   }
   findings.push(
-    ...announceDefaultPins(objects.all("service")).map(({ change, remedy }) => warn("swarm", change, remedy)),
+    ...[announceDefaultPins, announceDirectoryPins]
+      .flatMap((announce) => announce(objects.all("service")))
+      .map(({ change, remedy }) => warn("swarm", change, remedy)),
   );
   if (local) findings.push(...localDataFindings(objects.tasksOfNode(nodeId), local, objects, true));
   for (const node of objects.all("node")) {

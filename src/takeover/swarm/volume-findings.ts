@@ -56,6 +56,20 @@ function hiddenVolume(task: Task, path: string): TakeoverFinding[] {
   ];
 }
 
+/** Docker gives each task new anonymous volumes, also on a single host. */
+function lostDatabases(task: Task): TakeoverFinding[] {
+  const reported = task.status?.mounts?.database?.mounts ?? [];
+  const kept = [
+    ...task.keptVolumes,
+    ...reported.map(({ target, anonymousVolume }) => ({ target, name: anonymousVolume })),
+  ];
+  return kept.flatMap(({ target, name }) => {
+    const problem = `its database is in the anonymous volume at ${target}, and Docker starts each task with an empty one`;
+    const remedy = `add the mount type=volume,source=${name},target=${target}, or accept this`;
+    return name ? confirm(`service ${serviceNameOf(task)}`, problem, remedy) : [];
+  });
+}
+
 /**
  * Refuses the services whose image has a VOLUME that a named volume holds. A service's live tasks say so. Without any,
  * only the labels of this host's volumes do. `objects` is the swarm's store, which only a manager has.
@@ -74,6 +88,7 @@ export function hiddenImageVolumes(
   ];
   const mounted = new Set([...live, ...idle].flatMap(storageOf).map(({ source }) => source));
   const findings = [
+    ...live.flatMap(lostDatabases),
     ...live.flatMap((task) => task.status?.mounts?.heldImageVolumes.flatMap((path) => hiddenVolume(task, path)) ?? []),
     ...idle.flatMap((task) =>
       storageOf(task).flatMap(({ source }) => held.get(source)?.flatMap((path) => hiddenVolume(task, path)) ?? []),

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { defaultPinLines } from "../../../src/cli/hosts/default-pins.ts";
-import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
+import { SCHEMA_VERSION, schemaVersionAfter } from "../../../src/swarm/specs/schema-version.ts";
 
 const service = (Name: string, Type: string, Source: string, Order: string) => ({
   ID: Name,
@@ -38,5 +38,10 @@ test("the services are listed while a manager lacks default pins", async () => {
     });
   const text = (await linesFor([true, SCHEMA_VERSION], [true, 0])).join("\n");
   assert.match(text, /will be pinned.*: db, site\n.*stay=false.*\n.*stop-first.*: site\n.*writers=multiple/);
+  const directories = /^Once .* their bind mounts.*: proxy \(\/srv\/certs\)\n.*:ro.*$/m;
+  assert.match(text, directories);
+  const [first = "", ...rest] = await linesFor([true, schemaVersionAfter("volumes")]);
+  assert.match([first, ...rest].join("\n"), directories);
+  assert.equal(rest.length, 1, "0.7 has pinned the volumes already");
   assert.deepEqual(await linesFor([true, SCHEMA_VERSION], [false, 0]), []);
 });

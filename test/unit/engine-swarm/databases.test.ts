@@ -12,7 +12,14 @@ const { signal } = new AbortController();
 const mounts = [{ type: Mount_Type.VOLUME, source: "data", target: "/data" }];
 const spec = { runtime: { case: "container", value: { image: "app", mounts } } } as const;
 const task = (change: Parameters<typeof makeTask>[0] = {}) =>
-  makeTask({ spec, networks: [], endpoint: {}, status: { mounts: {} }, ...change });
+  makeTask({
+    spec,
+    serviceAnnotations: { name: "svc1" },
+    networks: [],
+    endpoint: {},
+    status: { mounts: {} },
+    ...change,
+  });
 
 test("idle tasks take turns, so their number does not change the number of looks", () => {
   const looksIn10Minutes = (tasks: number) => {
@@ -90,7 +97,7 @@ test("a task waits for a server on a checked mount, unless that is its own slot'
     const verdict = await controller.checkStart("start");
     return verdict && "hold" in verdict ? verdict.hold : "";
   };
-  assert.match(await hold(server("db.1.a")), /^waiting for db\.1, which runs PostgreSQL on volume data\./);
+  assert.match(await hold(server("db.1.a")), /^waiting for service db, which runs PostgreSQL on volume data\./);
   assert.match(await hold(server("svc1.2.a")), /^waiting for svc1\.2/);
   assert.match(await hold(server("old")), /^waiting for container old.*'docker rm --force old'/);
   const allowed = server("old", { labels: { "skein.placement.writers": "multiple" } });

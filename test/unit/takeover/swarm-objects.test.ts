@@ -28,8 +28,8 @@ import {
   VersionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { announceDefaultPins } from "../../../src/swarm/manager/deciding/data/pins/announcement.ts";
-import { unlockKeyOf } from "../../../src/swarm/manager/membership/keys/autolock.ts";
 import { newTask } from "../../../src/swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { unlockKeyOf } from "../../../src/swarm/manager/membership/keys/autolock.ts";
 import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
 import { ObjectTables, type Reader } from "../../../src/swarm/store/memory.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
@@ -436,6 +436,18 @@ test("going back, default pins are one confirmation in a swarm, and no finding o
   assert.match(lines(lostPinsOnWorker(checked)).join("\n"), /^confirm swarm: .*: cluster, nginx$/);
   objects.remove("node", "w");
   assert.deepEqual(obstacles(), []);
+});
+
+test("going back needs a confirmation for a database in an anonymous volume", () => {
+  const objects = dockerStore();
+  addService(objects, "db", ["m"], {});
+  const database = { server: "PostgreSQL", mounts: [{ target: "/pg", anonymousVolume: "abc" }, { target: "/named" }] };
+  const status = create(TaskStatusSchema, { state: TaskState.RUNNING, mounts: { database } });
+  const findings = hiddenImageVolumes([{ ...(objects.get("task", "db-m") ?? assert.fail()), status }], undefined);
+  assert.deepEqual(
+    findings.map(({ verdict, remedy }) => `${verdict}: ${remedy}`),
+    ["confirm: add the mount type=volume,source=abc,target=/pg, or accept this"],
+  );
 });
 
 test("going back refuses a service whose volume holds its image's VOLUME, until that path has a mount", () => {

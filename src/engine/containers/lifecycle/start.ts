@@ -36,7 +36,11 @@ export async function startContainer(
 ): Promise<void> {
   await ctx.locks.run(container.id, async () => {
     rejectIfActive(container);
-    await check?.(container);
+    await check?.(container).catch(async (error) => {
+      // After a failed start, `docker run --rm` waits for the removal.
+      if (container.record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
+      throw error;
+    });
     await startManually(ctx, container).catch((error) => {
       // A container that the host stopped, rather than a user, is retried as it would be at boot. The start may fail
       // only temporarily, because a node that was drained has no overlay networks yet.
