@@ -5,10 +5,11 @@
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
+import { mkdtempDisposableSync } from "node:fs";
 import { connect } from "node:net";
 import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
-import { childrenOf, terminate, processRef, signal } from "../../src/base/process/process.ts";
+import { childrenOf, processRef, signal, terminate } from "../../src/base/process/process.ts";
 import { startDaemon, stopHost } from "../../src/lab/host.ts";
 import { hostOf, up } from "../../src/lab/lab.ts";
 import { runCommand } from "../../src/lab/process.ts";
@@ -365,13 +366,38 @@ test("a pinned database has one writer in a start-first update, beside its renam
     POSTGRES_IMAGE,
   );
   await verify("staying", old);
-  await shows("renamed", /waiting for service staying, which writes to volume staying/);
+  await shows("renamed", /waiting for service staying, which writes to the database in volume staying/);
   await manager("service", "rm", "renamed");
   await manager("service", "scale", "-d", "staying=2");
-  await shows("staying", /has had only one replica on volume staying/);
+  await shows("staying", /has had only one replica on the database in volume staying/);
   await manager("service", "scale", "-d", "staying=1");
   await verify("staying");
   await manager(...order, "stop-first");
+});
+
+test("a server's anonymous volume outlasts a crash and a prune, and its local directory gets no second one", async () => {
+  using disk = mkdtempDisposableSync("/var/tmp/skein-postgres-");
+  const script = "printf '#!/bin/sh\\nsleep 1d; :' >/tmp/mongod; chmod +x /tmp/mongod; exec /tmp/mongod";
+  const bind = ["--mount", `type=bind,src=${disk.path},dst=/data`];
+  const [old] = await Promise.all([
+    shellService("own", ["--mount", "dst=/data"], script),
+    shellService("bound", bind, script),
+  ]);
+  await lab.ok(WORKER, "exec", old, "sh", "-c", "echo rows >/data/file");
+  await eventually("both are pinned databases", async () =>
+    /^bound\.1 .*\(local directory\) +MongoDB .*^own\.1 .*\(database's VOLUME\) +MongoDB /ms.test(
+      (await skeinService("ls")).stdout,
+    ),
+  );
+  await lab.ok(WORKER, "kill", old);
+  await lab.ok(WORKER, "system", "prune", "-f", "--volumes");
+  assert.equal(await lab.ok(WORKER, "exec", await runsOnWorker("own", old), "cat", "/data/file"), "rows");
+  await manager("service", "scale", "-d", "own=2");
+  await shows("own", /has had only one replica on the database/);
+  const labels = ["--label", "com.docker.compose.oneoff=False"];
+  const { stderr } = await lab.try(WORKER, "run", "--rm", ...labels, ...bind, POSTGRES_IMAGE, "true");
+  assert.match(stderr, /service bound runs MongoDB on bind mount/);
+  await manager("service", "rm", "own", "bound");
 });
 
 test("a first pin finds its volume, and waits once that has been recreated", async () => {

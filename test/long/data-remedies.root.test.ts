@@ -4,11 +4,12 @@ import { mkdirSync, mkdtempSync, renameSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
+import { doctorKinds } from "../../src/diagnostics/health/kinds.ts";
+import { posingAs } from "../support/database-images.ts";
 import { cable } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { manualBlocks, printedCommands, runLines, tryLine } from "../support/printed-commands.ts";
 import { despiteErrors, eventually } from "../support/wait.ts";
-import { doctorKinds } from "../../src/diagnostics/health/kinds.ts";
 
 /** The usual temporary directory may be a tmpfs, which the check before a start exempts. */
 const scratch = mkdtempSync("/var/tmp/skein-remedies-");
@@ -156,11 +157,11 @@ test("an old copy is restored, and deleted with the doctor's commands", async ()
   assert.equal(await replacedCopy(), undefined);
 });
 
-test("a twin behind a link, a docker restart and a task without its files start after their commands", async () => {
+test("a second server behind a link, a docker restart and a task without its files start after their commands", async () => {
   const disk = join(scratch, "disk");
   mkdirSync(disk);
   symlinkSync(disk, join(scratch, "link"));
-  const program = "alpine sh -c 'echo row >>/data/rows; exec sleep 9999'";
+  const program = `alpine sh -c 'echo row >>/data/rows; ${posingAs()}'`;
   const create = (name: string) =>
     shell(`${CREATE} ${name} ${PINNED} ${ON_WORKER} --mount type=bind,src=${scratch}/${name},dst=/data ${program}`);
   const loseDisk = (suffix: string) => {
@@ -187,25 +188,21 @@ test("a twin behind a link, a docker restart and a task without its files start 
   await prints(restart, /^\w+$/);
 });
 
-test("a first start waits for a standalone twin, also after an update, and a later start warns", async () => {
-  for (const [index, name] of ["replaced", "shared"].entries()) {
-    const rest = `--mount src=${name},dst=/data alpine sleep 9999`;
+test("a task waits for a standalone server, also after an update, and for no other program", async () => {
+  for (const [name, program] of Object.entries({ replaced: posingAs(), shared: "sleep 9999" })) {
+    const rest = `--mount src=${name},dst=/data alpine sh -c '${program}'`;
     await shell(
       `docker run -d --init --name old-${name} ${rest} # on worker-1`,
-      `${CREATE} ${name} ${PINNED} ${ON_WORKER} ${rest}`,
+      `${CREATE} ${name} ${ON_WORKER} ${rest}`,
     );
-    const remedies = printedCommands(await prints(errorsOf(name), /waiting for container old-/));
-    await shell(`docker service update -d --no-resolve-image --force ${name}`);
-    await prints(`docker service ps --no-trunc ${name}`, /Running +Preparing.*waiting for container.*\n.*Shutdown/);
-    await shell(index === 0 ? `${remedies[0]} # on worker-1` : `${remedies[1]}`);
-    await prints(`docker service ps ${name}`, /Running +Running/);
   }
-  await shell(
-    "docker start old-replaced # on worker-1",
-    "docker service update -d --no-resolve-image --force replaced",
-  );
-  await prints(errorsOf("replaced"), /started beside container old-replaced/);
-  await shell("docker service rm replaced shared", "docker rm -f old-replaced old-shared # on worker-1");
+  await prints("docker service ps shared", /Running +Running/);
+  const [remove] = printedCommands(await prints(errorsOf("replaced"), /waiting for container old-replaced/));
+  await shell("docker service update -d --no-resolve-image --force replaced");
+  await prints("docker service ps --no-trunc replaced", /Running +Preparing.*waiting for container.*\n.*Shutdown/);
+  await shell(`${remove} # on worker-1`);
+  await prints("docker service ps replaced", /Running +Running/);
+  await shell("docker service rm replaced shared", "docker rm -f old-shared # on worker-1");
 });
 
 test("a restore whose node is lost succeeds after the command that it prints", async () => {

@@ -186,7 +186,7 @@ test("a web server, a worker and a reader share a node, and move with one comman
 
 test("a cluster grows from one member to three with the label that its wait names", async () => {
   const member = (rest: object) => ({
-    member: { ...box, command: "sleep 9005", volumes: ["data:/data"], deploy: rest },
+    member: { ...postgres("data"), deploy: rest },
   });
   await deploy("ring", member({}));
   await nodesOf("ring_member");

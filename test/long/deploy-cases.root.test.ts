@@ -15,6 +15,7 @@ import { stackRoutes } from "../../src/console-server/stacks/routes.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { writeCertificates } from "../support/certificates.ts";
 import { LabProject } from "../support/compose-project.ts";
+import { posingAs } from "../support/database-images.ts";
 import { flags } from "../support/flags.ts";
 import { TestLab } from "../support/lab.ts";
 import { powerOff, powerOn } from "../support/machines.ts";
@@ -305,10 +306,11 @@ describe("skein deploy", { concurrency: true }, () => {
     assert.equal(await project.shell("docker exec group_proxy.1 ls /static"), "file\n");
   });
 
-  test("refuses a second replica on a volume that has had one, before any change", async () => {
+  test("refuses a second replica of a database, before any change", async () => {
+    const server = { image: "alpine", command: ["sh", "-c", posingAs()] };
     const file = (db: object, others = {}) => ({
       "compose.yaml": {
-        services: { db: { ...sleeper, volumes: ["data:/data"], ...db }, ...others },
+        services: { db: { ...sleeper, ...server, volumes: ["data:/data"], ...db }, ...others },
         volumes: { data: {} },
       },
     });
@@ -330,7 +332,10 @@ describe("skein deploy", { concurrency: true }, () => {
         query: new URLSearchParams(),
         signal: new AbortController().signal,
       };
-      await assert.rejects(async () => route.handle(request as never), /only one replica on volume single_data/);
+      await assert.rejects(
+        async () => route.handle(request as never),
+        /only one replica on the database in volume single_data/,
+      );
     }
     assert.equal(await project.shell("docker stack services --format '{{.Replicas}}' single"), "1/1\n");
     project.write(file({ deploy: { replicas: 2, labels: { "skein.replica.volumes": "separate" } } }));

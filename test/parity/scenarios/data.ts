@@ -2,8 +2,9 @@
 import type { Scenario } from "../support/operator.ts";
 
 const db = { node: "worker-1", volumes: ["data:/data"] };
-/** In a stack's first two minutes, services that differ in a variable count as one file. */
-const sameVariables = { ...db, environment: { SERVICE: "$DB" } };
+const server = { ...db, environment: { SERVER: "postgres" } };
+/** The lab's shared directory is on a local file system, like one that another program replicates. */
+const onSharedStorage = { volumes: ["$SHARED:/data"], deploy: { labels: { "skein.placement.stay": "false" } } };
 const slow = { environment: { STOP_SECONDS: "6" }, stop_grace_period: "1m" };
 const waits = {
   aspects: ["overlaps", "outages"],
@@ -36,15 +37,15 @@ export const data: readonly Scenario[] = [
   },
   {
     name: "a database is renamed without --prune, and the old file is deployed again",
-    given: (o) => o.stack({ db: sameVariables }),
+    given: (o) => o.stack({ db: server }),
     async when(o) {
-      await o.stack({ postgres: sameVariables });
-      await o.stack({ db: sameVariables }, "deploy --prune");
+      await o.stack({ postgres: server });
+      await o.stack({ db: server }, "deploy --prune");
     },
     wanted: { running: { db: "v1" }, data: { data: ["v1"] }, overlaps: [], stopped: {}, outages: [] },
     difference: {
       aspects: ["data", "overlaps", "stopped", "outages"],
-      row: "a second service of one program",
+      row: "a later service that writes a database's files",
       sometimes: true,
     },
   },
@@ -180,8 +181,8 @@ export const data: readonly Scenario[] = [
   },
   {
     name: "a database on shared storage is moved by changing its constraint",
-    given: (o) => o.stack({ db: { ...slow, node: "worker-1", volumes: ["$SHARED:/data"] } }),
-    when: (o) => o.stack({ db: { node: "worker-2", volumes: ["$SHARED:/data"] } }),
+    given: (o) => o.stack({ db: { ...slow, node: "worker-1", ...onSharedStorage } }),
+    when: (o) => o.stack({ db: { node: "worker-2", ...onSharedStorage } }),
     wanted: { running: { db: "v1" }, data: { shared: ["v1 v1"] }, overlaps: [] },
   },
 ];

@@ -3,10 +3,12 @@ import assert from "node:assert/strict";
 import { terminate } from "../../../src/base/process/process.ts";
 import { hostOf } from "../../../src/lab/lab.ts";
 import { ensureDaemon } from "../../support/faults.ts";
-import type { Operator, Scenario, StackService } from "../support/operator.ts";
 import { eventually } from "../../support/wait.ts";
+import type { Operator, Scenario, StackService } from "../support/operator.ts";
 
 const set = (availability: string, node: string) => `docker node update --availability ${availability} ${node}`;
+/** The lab's shared directory is on a local file system, like one that another program replicates. */
+const unpinned = { "skein.placement.stay": "false" };
 const DRAIN = "`node update --availability drain`";
 const OUTAGE = "a task whose registry is unavailable";
 
@@ -40,7 +42,12 @@ const scenarios: readonly Scenario[] = [
     name: "a database on shared storage follows two drains in turn",
     given: (o) =>
       onFirstWorker(o, {
-        db: { volumes: ["$SHARED:/data"], environment: { STOP_SECONDS: "2" }, update: { order: "start-first" } },
+        db: {
+          volumes: ["$SHARED:/data"],
+          deploy: { labels: unpinned },
+          environment: { STOP_SECONDS: "2" },
+          update: { order: "start-first" },
+        },
       }),
     when: (o) => o.run(set("drain", "worker-1"), `${set("active", "worker-1")}; ${set("drain", "worker-2")}`),
     wanted: { running: { db: "v1" }, data: { shared: ["v1 v1 v1"] }, overlaps: [], killed: [] },
@@ -75,7 +82,7 @@ const scenarios: readonly Scenario[] = [
           db: {
             volumes: ["$SHARED:/data"],
             environment: { STOP_SECONDS: "4" },
-            deploy: { placement: { constraints: ["node.labels.db==true"] } },
+            deploy: { labels: unpinned, placement: { constraints: ["node.labels.db==true"] } },
           },
         },
         "docker node update --label-add db=true worker-1; deploy",

@@ -6,12 +6,14 @@
 #   START_SECONDS how long it takes to become ready
 #   STOP_SECONDS  how long it takes to exit after SIGTERM
 #   LOCK_PORT     a port on the loopback that it needs for itself, and waits 4 s for
+#   SERVER        its process name, such as a database server's
 # Files in /world, if that is mounted, stand for what a task depends on:
 #   down, refuses-VERSION, NODE   it exits with 1
 #   idle-VERSION                  it exits with 0, like a worker whose queue is empty
 #   unhealthy-VERSION             it fails its health check
 # shellcheck disable=SC2153 # These variables come from the environment.
 [ "$VERSION" != crash ] || exit 1
+[ -z "$SERVER" ] || printf %s "$SERVER" >/proc/self/comm
 # Prints the status with which the world makes it exit, if it does.
 fate() {
   if [ -e /world/down ] || [ -e "/world/refuses-$VERSION" ] || [ -f "/world/$NODE" ]; then
