@@ -13,8 +13,9 @@ import {
 import { swarmId } from "../../../../../base/id.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { KnownCopies, reportsCopies } from "../../../../volumes/copies.ts";
-import { isBindPath } from "../../../../volumes/storage.ts";
+import { isBindPath, pinnableStorageOf } from "../../../../volumes/storage.ts";
 import { isLost } from "../../../common/tasks.ts";
+import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
 import { pinnedAt } from "../copies/follow.ts";
 import { placeOfPin } from "../pins/pins.ts";
 import { allPins, writePins } from "../pins/records.ts";
@@ -63,6 +64,10 @@ export function committed(tx: Transaction, move: VolumeMove): VolumeMove {
   places.add(placeOfPin({ nodeId: move.sourceNodeId, slot: move.slot, serviceName: move.serviceName }));
   for (const pin of isMove(move) ? pins : []) {
     if (!isBindPath(pin.source) || !places.has(placeOfPin(pin))) continue;
+    // The pin of a path that is no longer mounted still says where its files are.
+    const service = tx.byName("service", pin.serviceName);
+    const mounted = service ? pinnableStorageOf(nextTaskOf(service, pin.slot)) : [];
+    if (!mounted.some(({ source }) => source === pin.source)) continue;
     changed.set(pin, { ...pinnedAt(pin, move.targetNodeId, move.targetName), checkId: move.id, mounts: [] });
   }
   writePins(
