@@ -94,7 +94,7 @@ export const subjects = {
     list: "service ls",
     stacks(count, service) {
       const site = (n: number) =>
-        service({ networks: ["https"] }, { labels: { "skein.https.80.domains": `s${n}.example.com` } });
+        service({ networks: ["default", "https"] }, { labels: { "skein.https.80.domains": `s${n}.example.com` } });
       const networks = { https: { name: "skein-https", external: true } };
       return [{ app: { services: named("s", count, site), networks } }, count];
     },
