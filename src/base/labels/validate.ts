@@ -31,7 +31,8 @@ function resembles(label: string, name: string): boolean {
  */
 export function intendedLabel(label: string, scope?: LabelScope): KnownLabel | undefined {
   const exact = findLabel(label);
-  if (exact) return exact;
+  // Every service of a stack has Docker's labels.
+  if (exact || label.startsWith("com.docker.")) return exact;
   // The name is compared without its port, and without a prefix like the "com" of com.skein.policy.from.
   const words =
     label
