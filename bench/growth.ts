@@ -72,8 +72,11 @@ async function operate(swarm: MeasuredSwarm, subject: Subject, count: number): P
 }
 
 async function removeAll(swarm: MeasuredSwarm, stacks: string[]): Promise<void> {
-  await swarm.docker("stack", "rm", ...stacks);
+  const remove = () => swarm.lab.try("manager", "stack", "rm", ...stacks);
+  const { code } = await remove();
   await swarm.untilRunning(0);
+  // Docker refuses to remove a network until it has marked the tasks of the removed services.
+  if (code !== 0) await remove();
   const networks = () => swarm.docker("network", "ls", "--quiet", "--filter=label=com.docker.stack.namespace");
   await eventually("the networks are gone", async () => (await networks()) === "", 120_000);
 }
