@@ -7,11 +7,11 @@ import { type Duplex, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import type { ConnectionOptions } from "node:tls";
 import { orAbort } from "./async.ts";
-import { checkJsonValues, readLimited } from "./budget.ts";
 import { isObject, parseJsonIfValid } from "./collections/object.ts";
 import { codeOfStatus, errnoOf, invalid, messageOf, SkeinError, unavailable } from "./errors.ts";
 import { formatHostPort, splitHostPort } from "./net/host-port.ts";
 import { SshAgent } from "./net/ssh.ts";
+import { checkJsonValues, readLimited } from "./budget.ts";
 
 export const LOCAL_SOCKET = "/run/skein/docker.sock";
 /** Generous, because an engine with a thousand containers may respond slowly. */

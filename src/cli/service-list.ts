@@ -4,8 +4,8 @@ import { call, type EngineAddress, engineRequest } from "../base/engine-client.t
 import { invalid } from "../base/errors.ts";
 import type { StatefulSlotList } from "../swarm/volumes/slot-views.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
-import { writeStderr, writeStdout } from "./output.ts";
 import { slotsText } from "./show/slots.ts";
+import { writeStderr, writeStdout } from "./output.ts";
 
 const pathOf = (service: string) => `/skein/v1/slots?${new URLSearchParams({ service })}`;
 

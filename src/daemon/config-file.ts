@@ -1,7 +1,7 @@
 /** Decodes a configuration file (`skeind.json` or Docker's `daemon.json`) and converts its values to flag syntax. */
 
-import { isObject } from "../base/collections/object.ts";
 import { invalid, messageOf } from "../base/errors.ts";
+import { isObject } from "../base/collections/object.ts";
 import { decodeText } from "../base/text-encoding.ts";
 import { parseBool } from "../engine/values.ts";
 import { type FixedSetting, fixedSettings } from "./docker-settings.ts";

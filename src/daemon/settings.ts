@@ -1,16 +1,16 @@
 /** Builds the daemon's configuration from flags and configuration files. Throws for invalid settings. */
 import { type ApiEndpoint, type ApiTlsFiles, parseApiEndpoint } from "../api/http/endpoint.ts";
 import { invalid } from "../base/errors.ts";
-import { type ProxySettings, proxiesFrom } from "../base/http/proxy.ts";
 import type { Level } from "../base/log.ts";
 import { type DefaultEncryption, isDefaultEncryption } from "../base/net/default-encryption.ts";
-import { findProgram } from "../base/process/programs.ts";
 import type { CacheLimits } from "../builder/types.ts";
 import type { ContainerDefaults } from "../engine/defaults.ts";
 import { type HostResource, parseGenericResources } from "../engine/generic-resources.ts";
 import type { DefaultBridge, MeshRouting } from "../network/types.ts";
 import type { CgroupLocation } from "../runtime/cgroups.ts";
+import { findProgram } from "../base/process/programs.ts";
 import { findRuntimes, type OciRuntime } from "../runtime/oci.ts";
+import { type ProxySettings, proxiesFrom } from "../base/http/proxy.ts";
 import { parseRules, type RegistryRules } from "../runtime/registry/registry-config.ts";
 import type { Transfers } from "../runtime/types.ts";
 import { cgroupsFrom } from "./cgroups.ts";
@@ -19,6 +19,9 @@ import { defaultsFrom } from "./container-defaults.ts";
 import { isTexts } from "./daemon-json-values.ts";
 import { bridgeFrom } from "./default-bridge.ts";
 import { fromFlags } from "./flags.ts";
+import { type DockerImport, mergeSources } from "./setting-sources.ts";
+import { DOCKER_SOCKET } from "./socket-guard.ts";
+import { settings } from "./settings-table.ts";
 import {
   absolute,
   address,
@@ -28,9 +31,6 @@ import {
   parseListenAddress,
   parseNumberSetting,
 } from "./setting-parsers.ts";
-import { type DockerImport, mergeSources } from "./setting-sources.ts";
-import { settings } from "./settings-table.ts";
-import { DOCKER_SOCKET } from "./socket-guard.ts";
 
 export interface DaemonConfig {
   readonly endpoints: ApiEndpoint[];

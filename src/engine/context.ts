@@ -1,22 +1,22 @@
 /** The state and dependencies that all parts of the engine share. */
 import type { KeyedMutex } from "../base/async.ts";
-import type { Logger } from "../base/log.ts";
 import type { Clock } from "../base/time/clock.ts";
+import type { Logger } from "../base/log.ts";
 import type { NetworkController } from "../network/types.ts";
 import type { Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
-import type { ActionCounters } from "./action-counters.ts";
+import type { ContainerStore } from "./store/containers.ts";
 import type { ContainerDefaults } from "./defaults.ts";
-import type { DeferredCleanup } from "./deferred-cleanup.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
 import type { RetainedLogs } from "./logs/retained-logs.ts";
 import type { PinnedDisks } from "./pinned-disks.ts";
 import type { PluginHost } from "./plugins/host.ts";
-import type { ContainerStore } from "./store/containers.ts";
+import type { DeferredCleanup } from "./deferred-cleanup.ts";
+import type { ActionCounters } from "./action-counters.ts";
 import type { NetworkDirectory } from "./store/networks.ts";
-import type { PruneExemptions } from "./store/prune-exemptions.ts";
-import type { VolumeStore } from "./store/volumes.ts";
 import type { Events, SwarmNetworkSource } from "./types.ts";
+import type { VolumeStore } from "./store/volumes.ts";
+import type { PruneExemptions } from "./store/prune-exemptions.ts";
 
 export interface EnginePaths {
   /** Survives reboots. */

@@ -3,11 +3,11 @@
  * them. Every state change ends in that call.
  */
 import { Emitter, KeyedMutex } from "../base/async.ts";
+import { createYielder } from "../base/yield.ts";
+import { type Clock, systemClock } from "../base/time/clock.ts";
 import { hostDistribution } from "../base/distribution.ts";
 import { messageOf, SkeinError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import { type Clock, systemClock } from "../base/time/clock.ts";
-import { createYielder } from "../base/yield.ts";
 import { hasKernelFeature } from "../kernel/feature.ts";
 import { familyOf } from "../kernel/sockets/inet.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
@@ -15,20 +15,19 @@ import { encryptionOf } from "./drivers/overlay.ts";
 import { Pools } from "./ipam/pools.ts";
 import { NetworkIndex } from "./network-index.ts";
 import { INGRESS_VETH_NAME, INGRESS_VETH_PEER_NAME, ingressVethOf } from "./plan/ingress-veth.ts";
-import { type Discovered, nothingDiscovered, type PlanInputs } from "./plan/inputs.ts";
-import { tableId } from "./plan/nft-table.ts";
 import { planForTables, planOf } from "./plan/plan.ts";
-import { DEFAULT_GSO_MAX, type NamespacePlan } from "./plan/types.ts";
 import type { TunnelEnd } from "./plan/vxlan-filter.ts";
+import { DEFAULT_GSO_MAX, type NamespacePlan } from "./plan/types.ts";
 import { WIREGUARD_KEY } from "./plan/wireguard.ts";
+import { type Discovered, nothingDiscovered, type PlanInputs } from "./plan/inputs.ts";
 import { describeRepairStep, type RepairStep } from "./reconcile/diff.ts";
-import { Namespaces } from "./reconcile/namespaces.ts";
 import { BIG_TABLE, verifyLargeTables } from "./reconcile/nft-verify.ts";
+import { type OuterLink, VethCleanup } from "./reconcile/veth-cleanup.ts";
+import { Namespaces } from "./reconcile/namespaces.ts";
 import { type Comparison, type Drifted, Reconciler } from "./reconcile/reconciler.ts";
 import type { Depth } from "./reconcile/snapshot.ts";
-import { type OuterLink, VethCleanup } from "./reconcile/veth-cleanup.ts";
-import { remedyOf } from "./remedies.ts";
 import { type NamespaceKey, overlayKey, type SandboxState } from "./state.ts";
+import { remedyOf } from "./remedies.ts";
 import { NetworkStore } from "./store.ts";
 import type {
   Capability,
@@ -37,6 +36,7 @@ import type {
   NetworkControllerOptions,
   NetworkEvent,
 } from "./types.ts";
+import { tableId } from "./plan/nft-table.ts";
 
 const ETHERNET_MTU = 1500;
 /** Delay between an nftables change and writing the checkpoint for the next daemon. */

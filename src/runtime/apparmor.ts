@@ -6,8 +6,8 @@ import { execFile } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { invalid, messageOf } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
 import { readFileIfAny } from "../base/storage/file.ts";
+import type { Logger } from "../base/log.ts";
 import type { AppArmorState } from "./types.ts";
 
 const run = promisify(execFile);

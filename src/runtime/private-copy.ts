@@ -15,10 +15,10 @@ import {
   findProgram,
   programVersion,
 } from "../base/process/programs.ts";
-import { singleQuoted } from "../base/quoting.ts";
 import { readText, syncTree, writeFileAtomic } from "../base/storage/file.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
 import { type Clock, systemClock } from "../base/time/clock.ts";
+import { singleQuoted } from "../base/quoting.ts";
 
 /** This file changes when a library is installed or removed, which can decide whether a program still runs. */
 const LIBRARY_CACHE = "/etc/ld.so.cache";

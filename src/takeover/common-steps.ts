@@ -1,18 +1,18 @@
 /** The steps that both directions share: stopping the source engine, and bringing up an engine with its workloads. */
 import { join } from "node:path";
-import { conflict, messageOf } from "../base/errors.ts";
 import { list, str, struct } from "../base/go-json.ts";
-import { namesIn } from "../base/storage/file.ts";
+import { conflict, messageOf } from "../base/errors.ts";
 import { fingerprintsOf, hostSnapshot, snapshotDifferences } from "./comparison.ts";
 import { waitUntil } from "./engines/client.ts";
 import { type EngineControl, stopSurvivors } from "./engines/control.ts";
 import { startDependents, stopDependents } from "./engines/dependent-control.ts";
 import { planDependents, readDependents } from "./engines/dependents.ts";
 import { isEmpty, isThere, keptDir, move } from "./host/files.ts";
+import { namesIn } from "../base/storage/file.ts";
 import type { LayerLocator } from "./host/layers.ts";
-import { isLeftByMove, sealedVolumes } from "./host/moved-volumes.ts";
 import { movablePlugins } from "./host/plugins.ts";
 import { stopStoredWorkloads } from "./host/stored-objects.ts";
+import { isLeftByMove, sealedVolumes } from "./host/moved-volumes.ts";
 import { extrasIn, isVolume, straysOf, type VolumeMove, volumeHasFiles, volumesOf } from "./host/volumes.ts";
 import { releaseVolumes, startWorkloads, stopWorkloads } from "./host/workloads.ts";
 import { engineInfo, inspectedVolume, takeInventory } from "./inventory.ts";

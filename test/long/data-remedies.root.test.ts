@@ -4,12 +4,12 @@ import { mkdirSync, mkdtempSync, renameSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
-import { doctorKinds } from "../../src/diagnostics/health/kinds.ts";
-import { posingAs } from "../support/database-images.ts";
 import { cable } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { manualBlocks, printedCommands, runLines, tryLine } from "../support/printed-commands.ts";
 import { despiteErrors, eventually } from "../support/wait.ts";
+import { doctorKinds } from "../../src/diagnostics/health/kinds.ts";
+import { posingAs } from "../support/database-images.ts";
 
 /** The usual temporary directory may be a tmpfs, which the check before a start exempts. */
 const scratch = mkdtempSync("/var/tmp/skein-remedies-");

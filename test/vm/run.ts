@@ -12,7 +12,6 @@ import { basename, join } from "node:path";
 import { imageCache } from "../../src/lab/demo.ts";
 import { archiveOf, collections } from "../../src/lab/image/library.ts";
 import { hasTag } from "../runner/sources.ts";
-import { dumpImagesArchive } from "../support/dump-images.ts";
 import { applyFlags, FLAGS_VARIABLE } from "../support/flags.ts";
 import { newerDocker } from "../support/newer-docker.ts";
 import { packageOf, version } from "../support/package.ts";
@@ -22,6 +21,7 @@ import { unpackedUfw } from "../support/ufw.ts";
 import { debianKernel } from "./kernel.ts";
 import { runInMachine } from "./machine.ts";
 import { userModeKernel } from "./user-mode.ts";
+import { dumpImagesArchive } from "../support/dump-images.ts";
 
 const root = join(import.meta.dirname, "../..");
 

@@ -6,13 +6,13 @@ import type { LogContext, LogMessage } from "#proto/docker/swarmkit/logbroker_pb
 import { LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { invalid } from "../../base/errors.ts";
 import { grpcMessageOf } from "../../base/grpc/grpc.ts";
-import { systemClock } from "../../base/time/clock.ts";
-import type { LogDocument, LogRow } from "../../diagnostics/inspect/types.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { JsonBatch, jsonStream } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { logOptions } from "./logs.ts";
 import { controlOf, findNode, findService, findTask, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
+import type { LogDocument, LogRow } from "../../diagnostics/inspect/types.ts";
+import { systemClock } from "../../base/time/clock.ts";
 import { unaskedNodes, withMissingNodes } from "./missing-logs.ts";
 
 const MAX_SEARCH = 256;

@@ -4,30 +4,25 @@
 import { create } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpec_PullOptionsSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { forbidden, invalid } from "../../base/errors.ts";
 import { strict } from "../../base/go-json.ts";
+import { forbidden, invalid } from "../../base/errors.ts";
 import { randomName } from "../../engine/containers/config/names.ts";
 import { inheritCredentials } from "../../engine/swarm/images/credentials.ts";
 import type { Filters } from "../../engine/types.ts";
 import { updateWithPasswordFirst } from "../../swarm/https/password-first.ts";
 import { httpsWarnings } from "../../swarm/https/warnings.ts";
-import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
-import { skippedVersionWarnings } from "../../swarm/manager/deciding/orchestrator/rollouts/rollback-target.ts";
+import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { contentChanges } from "../../swarm/manager/serving/control/versions.ts";
 import { liftedPolicy, missingCallers } from "../../swarm/policy/warnings.ts";
-import { withDefaults } from "../../swarm/specs/defaults.ts";
-import { nameOf, stoppedText } from "../../swarm/status/names.ts";
 import { serviceStatuses } from "../../swarm/status/service-status.ts";
-import type { ControlApi } from "../../swarm/types.ts";
 import { dataWarnings } from "../../swarm/volumes/pin-warnings.ts";
 import { startFirstWarnings } from "../../swarm/volumes/start-first-warning.ts";
+import type { ControlApi } from "../../swarm/types.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { blockedUpdateWarnings } from "./blocked-update.ts";
 import { type ServiceSpecJson, serviceSpec, serviceSpecToProto, serviceToJson } from "./convert/service.ts";
 import { acceptFilters, byLabels, byPrefix, byValue } from "./filters.ts";
-import { managerOf } from "./https.ts";
 import { logsReply } from "./logs.ts";
 import {
   controlOf,
@@ -38,8 +33,13 @@ import {
   swarmRoute,
   versionParameter,
 } from "./lookup.ts";
-import { otherVolumeWarnings } from "./start-warnings.ts";
+import { managerOf } from "./https.ts";
 import { specForApiVersion } from "./versions.ts";
+import { blockedUpdateWarnings } from "./blocked-update.ts";
+import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
+import { skippedVersionWarnings } from "../../swarm/manager/deciding/orchestrator/rollouts/rollback-target.ts";
+import { otherVolumeWarnings } from "./start-warnings.ts";
+import { nameOf, stoppedText } from "../../swarm/status/names.ts";
 
 const modeNames = {
   replicated: "replicated",

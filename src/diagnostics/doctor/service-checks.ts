@@ -4,17 +4,17 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatHostPort } from "../../base/net/host-port.ts";
 import { count, shown } from "../../base/text.ts";
 import { canBePinned, isPinTurnedOff, stays } from "../../swarm/manager/deciding/data/pins/pinned.ts";
-import { missingCallers } from "../../swarm/policy/warnings.ts";
-import { nameOf } from "../../swarm/status/names.ts";
 import { storageName, storageOf } from "../../swarm/volumes/storage.ts";
 import { withComposeRemedy } from "../health/compose-remedies.ts";
 import { aboutService, type FindingSubject, finding } from "../health/findings.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import type { Finding } from "../health/types.ts";
-import { type ServiceCounts, serviceCountsText } from "../rows/degraded.ts";
-import { nodesMeetingConstraints } from "../rows/service-waits.ts";
 import type { DoctorFacts, NodeFacts } from "./facts.ts";
 import { needsManager } from "./swarm-checks.ts";
 import type { CheckOutcome } from "./types.ts";
+import { missingCallers } from "../../swarm/policy/warnings.ts";
+import { type ServiceCounts, serviceCountsText } from "../rows/degraded.ts";
+import { nodesMeetingConstraints } from "../rows/service-waits.ts";
 
 export function checkServices({ swarm }: DoctorFacts, counts: ServiceCounts): CheckOutcome {
   if (!swarm) return needsManager;

@@ -1,6 +1,5 @@
 /** The problems that this host's components keep track of. Nothing here sends probes or waits for another host. */
 
-import { formatSize } from "../../base/size.ts";
 import { describeUnreadable } from "../../base/storage/unreadable-records.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import type { DataDisk } from "../../engine/disk-pressure.ts";
@@ -10,10 +9,11 @@ import type { GossipView } from "../../network/inspect/types.ts";
 import type { BridgeMismatch } from "../../network/types.ts";
 import { scanCdi } from "../../runtime/cdi/registry.ts";
 import type { LocalNode } from "../../swarm/types.ts";
-import { diskSurvey, isNearlyFull } from "./disk-consumers.ts";
 import { problem } from "./findings.ts";
 import { platformProblems } from "./platform-problems.ts";
 import type { HostProblem } from "./types.ts";
+import { formatSize } from "../../base/size.ts";
+import { diskSurvey, isNearlyFull } from "./disk-consumers.ts";
 
 export async function hostProblems(ctx: EngineContext): Promise<HostProblem[]> {
   const cdi = await scanCdi(ctx.defaults.cdiSpecDirs);

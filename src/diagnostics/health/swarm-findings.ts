@@ -5,7 +5,6 @@ import { scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
 import { skippedNodes } from "../../swarm/manager/deciding/overlay/encryption.ts";
 import { nodesWithoutIpv6Warning } from "../../swarm/manager/deciding/overlay/overlay-support.ts";
 import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
-import { managersBelowSchema, SCHEMA_VERSION } from "../../swarm/specs/schema-version.ts";
 import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/status/conditions.ts";
 import { isDuplicateText } from "../../swarm/status/duplicates.ts";
 import { nameOf } from "../../swarm/status/names.ts";
@@ -19,6 +18,7 @@ import { UNMEASURED } from "./disk-consumers.ts";
 import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
 import { serviceFinding } from "./service-findings.ts";
 import type { Finding } from "./types.ts";
+import { managersBelowSchema, SCHEMA_VERSION } from "../../swarm/specs/schema-version.ts";
 
 /** Counts the managers that have joined, and the reachable ones. `spare` is how many more may fail without a loss of quorum. */
 export function quorumOf(nodes: readonly Node[]) {

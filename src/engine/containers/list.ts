@@ -1,19 +1,19 @@
 /** Lists and filters containers for `docker ps`. */
 import { inParallel } from "../../base/async.ts";
-import { invalid } from "../../base/errors.ts";
 import { createYielder } from "../../base/yield.ts";
+import { invalid } from "../../base/errors.ts";
 import type { NetworkSpec } from "../../network/types.ts";
 import type { Image } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import { exact, flag, knownFilters, labels, pattern } from "../filters.ts";
-import type { Container } from "../store/container.ts";
-import type { ContainerRecord } from "../store/container-record.ts";
 import { humanDuration, parseRfc3339 } from "../time.ts";
 import type { Filters, Json, Unwritten } from "../types.ts";
-import { endpointDocument, mountDocument, sizes, withoutEmpty } from "./inspect.ts";
+import type { Container } from "../store/container.ts";
 import { endpointOf } from "./network/endpoint.ts";
+import { endpointDocument, mountDocument, sizes, withoutEmpty } from "./inspect.ts";
 import { linkNames } from "./network/links.ts";
 import { exposedPorts, parsePort, portList, showsPorts } from "./network/ports.ts";
+import type { ContainerRecord } from "../store/container-record.ts";
 
 const known = [
   "ancestor",

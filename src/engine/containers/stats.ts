@@ -1,16 +1,16 @@
 /** `docker stats` and `docker top`. */
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
-import { conflict, invalid, messageOf } from "../../base/errors.ts";
-import { readText } from "../../base/storage/file.ts";
 import { sleep } from "../../base/time/clock.ts";
+import { conflict, invalid, messageOf } from "../../base/errors.ts";
 import type { ProcessStats } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
-import type { Container } from "../store/container.ts";
 import { NEVER } from "../time.ts";
 import type { Json } from "../types.ts";
 import { emitContainer } from "./event-attributes.ts";
+import type { Container } from "../store/container.ts";
 import { queryProcess, runtimeCall } from "./lifecycle/exit-race.ts";
+import { readText } from "../../base/storage/file.ts";
 
 const NS_PER_TICK = 1e7;
 

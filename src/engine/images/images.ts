@@ -1,21 +1,21 @@
 /** The `docker image` commands, implemented on the runtime's image store. */
 import { invalid, notFound } from "../../base/errors.ts";
-import { familiar, splitReference, withDefaultTag, withTag } from "../../base/image-reference.ts";
-import { type Platform, parsePlatform } from "../../base/platform.ts";
 import { safeRegExp } from "../../base/safe-regexp.ts";
+import { type Platform, parsePlatform } from "../../base/platform.ts";
+import { familiar, splitReference, withDefaultTag, withTag } from "../../base/image-reference.ts";
 import type { Image, Progress, RemovedPart } from "../../runtime/types.ts";
-import { requirePlatform } from "../containers/config/platform.ts";
+import type { Container } from "../store/container.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { flag, knownFilters, labels, pruneLimit, withoutLabels } from "../filters.ts";
-import type { Container } from "../store/container.ts";
 import { parseRfc3339, parseTimestamp } from "../time.ts";
 import type { Filters, Images, Json } from "../types.ts";
 import { commit } from "./commit.ts";
 import { historyOf, sharedSizes } from "./history.ts";
 import { containersByImage, manifestsOf, withTotalSize } from "./manifests.ts";
-import { progressStream } from "./progress-stream.ts";
+import { requirePlatform } from "../containers/config/platform.ts";
 import { push } from "./push.ts";
+import { progressStream } from "./progress-stream.ts";
 
 const uses = ({ record }: Container, imageId: string): boolean =>
   record.imageId === imageId || record.mounts.some(({ image }) => image === imageId);

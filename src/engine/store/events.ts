@@ -5,12 +5,12 @@
  */
 import { appendFile, mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { parseJsonIfValid } from "../../base/collections/object.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import type { Clock } from "../../base/time/clock.ts";
-import type { EventQuery, StoredEvent } from "../event-types.ts";
 import type { EngineEvent, Events } from "../types.ts";
+import type { EventQuery, StoredEvent } from "../event-types.ts";
+import { parseJsonIfValid } from "../../base/collections/object.ts";
 
 const DAYS = 7;
 const DAY_MS = 86_400_000;

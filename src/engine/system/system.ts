@@ -4,26 +4,26 @@ import { arch, availableParallelism, release, totalmem } from "node:os";
 import { inParallel } from "../../base/async.ts";
 import { osRelease } from "../../base/distribution.ts";
 import { invalid } from "../../base/errors.ts";
-import { masked, type ProxySettings } from "../../base/http/proxy.ts";
 import { cgroupVersion } from "../../kernel/process/cgroup.ts";
-import { scanCdi } from "../../runtime/cdi/registry.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
 import { defaultOciRuntime } from "../../runtime/oci.ts";
+import { masked, type ProxySettings } from "../../base/http/proxy.ts";
 import type { RegistryRules } from "../../runtime/registry/registry-config.ts";
 import type { Image } from "../../runtime/types.ts";
-import { hasController } from "../containers/config/limits.ts";
 import { writeContainers } from "../containers/list.ts";
+import { usersOfVolumes } from "../store/containers.ts";
+import { scanCdi } from "../../runtime/cdi/registry.ts";
 import type { EngineContext } from "../context.ts";
 import { genericResourcesDocument, type HostResource } from "../generic-resources.ts";
 import { sharedSizes } from "../images/history.ts";
 import { listed } from "../images/images.ts";
 import { containersByImage } from "../images/manifests.ts";
 import { logDrivers } from "../logs/drivers.ts";
-import { usersOfVolumes } from "../store/containers.ts";
 import { rfc3339Nano } from "../time.ts";
 import type { Filters, Json, System } from "../types.ts";
 import { COMMIT, VERSION } from "../version.ts";
 import { volumeDocument } from "../volumes/volumes.ts";
+import { hasController } from "../containers/config/limits.ts";
 
 /** The range of Docker API versions that `src/api` serves. */
 export interface ApiRange {

@@ -1,7 +1,7 @@
 /** Converts discovery data into the load balancer's inputs (`../balancer/types.ts`). Pure. */
 
-import { memoizeLast } from "../../base/collections/memo.ts";
 import { plainIp } from "../../base/net/address.ts";
+import { memoizeLast } from "../../base/collections/memo.ts";
 import { subnetsOf } from "../../base/net/publish-labels.ts";
 import { markOf } from "../balancer/mesh-task.ts";
 import { localToTasks } from "../balancer/nft-fragments.ts";
@@ -20,8 +20,8 @@ import type {
 import type { EntryNode } from "../discovery/mesh-record.ts";
 import type { Participant } from "../discovery/records.ts";
 import { encryptionOf } from "../drivers/overlay.ts";
-import { bridgesOf } from "../plan/bridges.ts";
 import { INGRESS_VETH_NAME, type IngressVeth, ingressVethMac, ingressVethOf } from "../plan/ingress-veth.ts";
+import { bridgesOf } from "../plan/bridges.ts";
 import { bridgeName, egressRoute, type PlanInputs } from "../plan/inputs.ts";
 import { GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type NetworkState, type SandboxState } from "../state.ts";
 import type { Balance } from "../types.ts";

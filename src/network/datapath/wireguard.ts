@@ -5,13 +5,11 @@
 import { generateKeyPairSync } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { errnoOf } from "../../base/errors.ts";
-import { openWireguard } from "../../kernel/encryption/wireguard.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import { bindHostPort } from "../../kernel/sockets/socket.ts";
 import type { WireguardDevice, WireguardPeer } from "../../kernel/types.ts";
+import { openWireguard } from "../../kernel/encryption/wireguard.ts";
 import type { Core } from "../core.ts";
-import type { HostKeys } from "../inspect/types.ts";
-import { encryptedBy } from "../plan/inputs.ts";
 import {
   DEVICE_NAME,
   type HostEndpoint,
@@ -25,8 +23,10 @@ import {
   type WireguardKey,
   wireguardEndpoints,
 } from "../plan/wireguard.ts";
+import { encryptedBy } from "../plan/inputs.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
 import type { WireguardHost } from "../types.ts";
+import type { HostKeys } from "../inspect/types.ts";
 
 export class WireguardTunnels {
   readonly #core: Core;

@@ -3,13 +3,13 @@
  * balancer address. For the ingress network that sandbox is `ingress_sbox`, which is also connected to the host.
  */
 import { KeyedMutex } from "../../base/async.ts";
-import { messageOf, unavailable } from "../../base/errors.ts";
 import { sleepWhile } from "../../base/time/clock.ts";
+import { messageOf, unavailable } from "../../base/errors.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
-import { attachedTo } from "../plan/inputs.ts";
 import { WIREGUARD_KEY } from "../plan/wireguard.ts";
+import { attachedTo } from "../plan/inputs.ts";
 import type { Sandboxes } from "../sandboxes/sandboxes.ts";
 import {
   INGRESS_SANDBOX_ID,

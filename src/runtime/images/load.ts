@@ -5,9 +5,7 @@
  */
 import type { Readable } from "node:stream";
 import * as z from "zod";
-import { InputBudget, parseLimitedJson } from "../../base/budget.ts";
 import { invalid, notFound } from "../../base/errors.ts";
-import { normalise, parseReference } from "../../base/image-reference.ts";
 import { bestFor, formatPlatform, hostPlatform, normalPlatform, type Platform, runsOn } from "../../base/platform.ts";
 import { type Containerd, type Lease, withLease } from "../containerd/client.ts";
 import type { Progress } from "../types.ts";
@@ -16,11 +14,13 @@ import { type OriginalManifest, storeImage } from "./assemble.ts";
 import { type Descriptor, gcLabels, sha256 } from "./content.ts";
 import { indexFor } from "./index-subset.ts";
 import { type Manifest, mediaTypes, parseConfig, parseIncomingIndex, parseManifest } from "./manifest.ts";
-import { storeIndex } from "./multi-platform.ts";
 import type { Records } from "./records.ts";
+import { normalise, parseReference } from "../../base/image-reference.ts";
+import { storeIndex } from "./multi-platform.ts";
 import type { Compression } from "./sniff.ts";
 import { compressionIn, unpack } from "./unpack.ts";
 import { writeBlob, writeBytes } from "./write.ts";
+import { InputBudget, parseLimitedJson } from "../../base/budget.ts";
 
 interface Blob {
   readonly digest: string;

@@ -2,7 +2,6 @@
 import type { Readable, Writable } from "node:stream";
 import { Mutex, Semaphore } from "../../base/async.ts";
 import { invalid, messageOf, notFound, notImplemented } from "../../base/errors.ts";
-import { familiar, normalise, parseReference } from "../../base/image-reference.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Platform } from "../../base/platform.ts";
 import { type Containerd, collectGarbage, type Lease, releaseOrphanedLeases, withLease } from "../containerd/client.ts";
@@ -33,19 +32,20 @@ import type {
 import { imageOfLayer, storeImage } from "./assemble.ts";
 import { commitContainer } from "./commit.ts";
 import { inspectDistribution } from "./distribution.ts";
+import { registrySink, registrySource } from "./remote-content.ts";
 import { finderOf, withAllTags } from "./find.ts";
 import { indexFor, statementsOf } from "./index-subset.ts";
 import { ContainerdLayers } from "./layers.ts";
 import { loadArchive } from "./load.ts";
 import { mediaTypes } from "./manifest.ts";
-import { imageFor, membersOf, othersOf, storeIndex } from "./multi-platform.ts";
 import { offerImage, taggedImage } from "./offer.ts";
 import { type PullOptions, pullImage, resolveTag, tagsOf, takeImage } from "./pull.ts";
 import { pushImage } from "./push.ts";
 import { Records, type StoredImage } from "./records.ts";
-import { registrySink, registrySource } from "./remote-content.ts";
+import { familiar, normalise, parseReference } from "../../base/image-reference.ts";
 import { LayerUsers, planRemoval, removalList } from "./remove.ts";
 import { saveArchive } from "./save.ts";
+import { imageFor, membersOf, othersOf, storeIndex } from "./multi-platform.ts";
 import { type Compression, sniff } from "./sniff.ts";
 import { writeBlob } from "./write.ts";
 

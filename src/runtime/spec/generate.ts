@@ -3,7 +3,6 @@
  * nodes.
  */
 import { invalid } from "../../base/errors.ts";
-import { ALL_GROUPS } from "../../kernel/process/user-namespace.ts";
 import { scopeOf } from "../cgroups.ts";
 import type { ContainerSpec, ExecSpec } from "../types.ts";
 import { capabilitiesFor, kernelCapabilities } from "./capabilities.ts";
@@ -13,8 +12,9 @@ import { maskedPaths, readonlyPaths } from "./masked.ts";
 import { INIT_PATH, ociMounts, rootPropagation } from "./mounts.ts";
 import type { OciProcess, OciSpec, OciUser } from "./oci.ts";
 import { ociResources } from "./resources.ts";
-import { customSeccomp, defaultSeccomp } from "./seccomp.ts";
 import { scopeAnnotations } from "./systemd-scope.ts";
+import { customSeccomp, defaultSeccomp } from "./seccomp.ts";
+import { ALL_GROUPS } from "../../kernel/process/user-namespace.ts";
 
 /** `home` is the default for HOME, which crun omits for an exec whose user has no passwd entry. */
 type Account = OciUser & { readonly home?: string };

@@ -3,18 +3,18 @@ import { KeyedSemaphore } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { withCgroupWarmup } from "../../kernel/process/cgroup-migration-warmup.ts";
-import { raiseOomScore } from "../../kernel/process/oom.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { isTimeout, translateStart } from "../containerd/errors.ts";
 import { withDeviceGroups } from "../spec/cdi-edits.ts";
 import { execProcess } from "../spec/generate.ts";
 import type { ExecSpec, StartedProcess } from "../types.ts";
-import { OrphanedExecs } from "./crash-cleanup.ts";
 import { processAny } from "./encode.ts";
 import { type Exits, exitStatus } from "./exits.ts";
+import { OrphanedExecs } from "./crash-cleanup.ts";
 import { restoreNullDevice } from "./null-device.ts";
 import { DRAIN_MS, makeFifos, outputsIn, removeFifos, START_TIMEOUT_MS, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
+import { raiseOomScore } from "../../kernel/process/oom.ts";
 
 /**
  * Limits concurrent exec starts per container. The shim queues up to 32 child exits, of runtimes and execs alike, and

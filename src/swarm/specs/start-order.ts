@@ -3,8 +3,8 @@
  * file does no I/O.
  */
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { labelValue } from "../../base/labels/values.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
+import { labelValue } from "../../base/labels/values.ts";
 
 export const AFTER_LABEL = "skein.after";
 

@@ -5,13 +5,13 @@
 import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { byAge, isDesiredRunning, isDrained, isGlobal, isJob, isLost, stateOf } from "../manager/common/tasks.ts";
-import { isHeldPin } from "../manager/deciding/data/moves/access-site.ts";
 import { coveredStorage, declaresDatabase, pinnedBy, stays } from "../manager/deciding/data/pins/pinned.ts";
-import { boundBy } from "../manager/deciding/data/pins/pins.ts";
 import { lastServed } from "../manager/deciding/data/placement/predecessor.ts";
 import { imageServer, mountOfPin, onlyShares, reportedServer } from "../manager/deciding/data/writers/servers.ts";
 import { nextTaskOf } from "../manager/deciding/orchestrator/tasks/task.ts";
+import { boundBy } from "../manager/deciding/data/pins/pins.ts";
+import { byAge, isDesiredRunning, isDrained, isGlobal, isJob, isLost, stateOf } from "../manager/common/tasks.ts";
+import { isHeldPin } from "../manager/deciding/data/moves/access-site.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../status/names.ts";
 import { taskError } from "../status/service-status.ts";
 import type { ControlApi } from "../types.ts";

@@ -1,12 +1,12 @@
 /** Removes what a stopped dockerd leaves in the kernel. Docker creates all of it again when it starts. */
 import { join } from "node:path";
-import { findProgram } from "../../base/process/programs.ts";
 import { openXfrm } from "../../kernel/encryption/xfrm.ts";
 import { KernelError } from "../../kernel/error.ts";
 import { openNft } from "../../kernel/netfilter/nft.ts";
 import { openRtnl } from "../../kernel/rtnl.ts";
 import type { Nft } from "../../kernel/types.ts";
 import { destroyNamespaces } from "../../network/controller.ts";
+import { findProgram } from "../../base/process/programs.ts";
 import { executeProgram } from "../engines/processes.ts";
 import type { InspectedNetwork } from "../inventory.ts";
 

@@ -4,11 +4,11 @@ import { PassThrough } from "node:stream";
 import { text } from "node:stream/consumers";
 import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { dict, str, struct } from "../../base/go-json.ts";
-import { shortId } from "../../base/id.ts";
 import { familiar, splitReference } from "../../base/image-reference.ts";
 import { formatPlatform, normalPlatform, type Platform } from "../../base/platform.ts";
-import { formatSize } from "../../base/size.ts";
+import { shortId } from "../../base/id.ts";
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
+import { formatSize } from "../../base/size.ts";
 import type { Image, ImageStore } from "../../runtime/types.ts";
 import type { EngineClient } from "../engines/client.ts";
 import {

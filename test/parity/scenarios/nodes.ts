@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { terminate } from "../../../src/base/process/process.ts";
 import { hostOf } from "../../../src/lab/lab.ts";
 import { ensureDaemon } from "../../support/faults.ts";
-import { eventually } from "../../support/wait.ts";
 import type { Operator, Scenario, StackService } from "../support/operator.ts";
+import { eventually } from "../../support/wait.ts";
 
 const set = (availability: string, node: string) => `docker node update --availability ${availability} ${node}`;
 /** The lab's shared directory is on a local file system, like one that another program replicates. */

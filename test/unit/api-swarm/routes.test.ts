@@ -5,8 +5,8 @@ import { create } from "@bufbuild/protobuf";
 import { LogContextSchema, LogMessageSchema } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { AnnotationsSchema, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { clusterInfoToJson } from "../../../src/api/swarm/convert/cluster.ts";
 import { createUnframer } from "../../support/unframer.ts";
+import { clusterInfoToJson } from "../../../src/api/swarm/convert/cluster.ts";
 import { eventually } from "../../support/wait.ts";
 import { startFake } from "./server.ts";
 

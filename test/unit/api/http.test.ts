@@ -14,11 +14,11 @@ import { parseFilters } from "../../../src/api/http/request.ts";
 import { Router, route } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
 import { stdcopyFrame } from "../../../src/api/http/stdcopy.ts";
+import { createUnframer } from "../../support/unframer.ts";
 import { conflict } from "../../../src/base/errors.ts";
 import { int, list, optional, str, struct } from "../../../src/base/go-json.ts";
 import { GrpcError, status as grpcStatus } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { createUnframer } from "../../support/unframer.ts";
 import { consistently, eventually, hold } from "../../support/wait.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-api-"));

@@ -12,8 +12,8 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { addressUsage } from "../../../src/engine/networks/address-usage.ts";
 import type { NetworkSpec } from "../../../src/network/types.ts";
 import { ioRuleWrites } from "../../../src/runtime/io-rules.ts";
-import { withoutController } from "../../support/privileges.ts";
 import { fakeBuilder, fakeBuildkit, request, type TestHost, testHost } from "../engine/fakes.ts";
+import { withoutController } from "../../support/privileges.ts";
 
 let host: TestHost;
 let server: Server;

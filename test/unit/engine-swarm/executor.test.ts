@@ -10,10 +10,10 @@ import { HostExecutor } from "../../../src/engine/swarm/executor.ts";
 import type { SwarmNetworks } from "../../../src/engine/swarm/networks.ts";
 import type { Engine } from "../../../src/engine/types.ts";
 import { VERSION } from "../../../src/engine/version.ts";
-import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 import { TaskRejected } from "../../../src/swarm/types.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { makeTask } from "./host.ts";
+import { SCHEMA_VERSION } from "../../../src/swarm/specs/schema-version.ts";
 
 const none = { secret: () => undefined, config: () => undefined };
 const key = (subsystem: string, lamportTime: bigint) =>

@@ -4,13 +4,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { Emitter } from "../../../src/base/async.ts";
-import { Histogram } from "../../../src/base/collections/histogram.ts";
 import { notFound, notImplemented, SkeinError } from "../../../src/base/errors.ts";
+import { Histogram } from "../../../src/base/collections/histogram.ts";
 import { hexId } from "../../../src/base/id.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Buildkit } from "../../../src/builder/buildkit/buildkit.ts";
 import type { Builder } from "../../../src/builder/types.ts";
-import { createDiagnostics, type Diagnostics } from "../../../src/diagnostics/diagnostics.ts";
 import { createEngine } from "../../../src/engine/engine.ts";
 import { containerConfig, hostConfig, networkingConfig } from "../../../src/engine/request-schemas.ts";
 import type { ContainerCreate } from "../../../src/engine/types.ts";
@@ -24,8 +23,9 @@ import type {
   Runtime,
   StartedProcess,
 } from "../../../src/runtime/types.ts";
-import { flushAtOnce } from "../../support/disks.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
+import { flushAtOnce } from "../../support/disks.ts";
+import { createDiagnostics, type Diagnostics } from "../../../src/diagnostics/diagnostics.ts";
 
 export class FakeProcess implements StartedProcess {
   static nextPid = 1000;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { nullLogger } from "../../../src/base/log.ts";
 import { AppArmor, profileOf, profileText } from "../../../src/runtime/apparmor.ts";
+import { nullLogger } from "../../../src/base/log.ts";
 
 const there = { enabled: true, profile: "skein-default", missing: "" };
 const absent = { enabled: false, profile: "", missing: "no AppArmor" };

@@ -5,11 +5,11 @@ import { parseRule } from "../../../src/runtime/spec/devices.ts";
 import { execProcess, mergeEnv, ociSpec, type RunFacts } from "../../../src/runtime/spec/generate.ts";
 import { maskedPaths } from "../../../src/runtime/spec/masked.ts";
 import { ociResources } from "../../../src/runtime/spec/resources.ts";
+import { kernelLacksX32 } from "../../../src/runtime/x32.ts";
 import { customSeccomp, defaultSeccomp } from "../../../src/runtime/spec/seccomp.ts";
 import { resolveUser } from "../../../src/runtime/spec/user.ts";
 import { processAny, readRecord, specAny } from "../../../src/runtime/tasks/encode.ts";
 import type { ContainerSpec } from "../../../src/runtime/types.ts";
-import { kernelLacksX32 } from "../../../src/runtime/x32.ts";
 
 const spec = (more: Partial<ContainerSpec> = {}): ContainerSpec => ({
   id: "c1",

@@ -13,11 +13,11 @@ import {
   UpdateConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../src/engine/swarm/events.ts";
-import { stateOf } from "../../../src/swarm/manager/common/tasks.ts";
 import { pinnedResources } from "../../../src/swarm/manager/deciding/data/pins/pinned-resources.ts";
 import { MAX_LEFTOVER_PINS } from "../../../src/swarm/manager/deciding/data/pins/pins.ts";
 import { writePins } from "../../../src/swarm/manager/deciding/data/pins/records.ts";
 import { releaseSlots } from "../../../src/swarm/manager/deciding/data/pins/release.ts";
+import { stateOf } from "../../../src/swarm/manager/common/tasks.ts";
 import { diskPressurePlugin, hasDiskPressure } from "../../../src/swarm/status/conditions.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";

@@ -1,8 +1,8 @@
 /** The rules of `docs/internals/slot-data.md`, for services without any label. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { create } from "@bufbuild/protobuf";
 import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import { create } from "@bufbuild/protobuf";
 import { type Service, ServiceSchema, VolumeCopySchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { MountSchema, MountStatusSchema } from "#proto/docker/swarmkit/types_pb.js";

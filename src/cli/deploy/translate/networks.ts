@@ -1,9 +1,9 @@
 /** Translates a project's networks, and the names that services have on them. */
 
-import { stackServiceKey, swarmNetworkName } from "../../../base/compose-names.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { derivedName, type ServiceDraft, type StackDraft } from "./draft.ts";
 import { isFalseValue } from "./jobs.ts";
+import { stackServiceKey, swarmNetworkName } from "../../../base/compose-names.ts";
 import type { ComposeProject, ComposeService } from "./project.ts";
 
 export const isPredefinedNetwork = (name: string): boolean => name === "host" || name === "bridge";

@@ -1,12 +1,12 @@
 /** Writes a translated project as a stack file, and adds the settings that its format lacks to the CLI's requests. */
 import { stringify } from "yaml";
 import { isObject } from "../../../base/collections/object.ts";
-import { stackServiceKey } from "../../../base/compose-names.ts";
-import { anything, list, str, struct } from "../../../base/go-json.ts";
 import { printableText } from "../../../base/quoting.ts";
 import { valueAt, withValue } from "../../../console-server/edit.ts";
 import type { ServiceDraft, StackDraft, StackFields } from "./draft.ts";
 import { swarmServiceName } from "./inputs.ts";
+import { stackServiceKey } from "../../../base/compose-names.ts";
+import { anything, list, str, struct } from "../../../base/go-json.ts";
 
 export const EXTENSION_KEY = "x-skein-container-spec";
 

@@ -1,6 +1,5 @@
 /** Translates a Compose project into a stack file. This file does no I/O. */
 
-import { isSwarmName, stackServiceKey } from "../../../base/compose-names.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { translateContainer } from "./container.ts";
 import { keepFilePermissions, translateContents, warnOfWrittenContents } from "./contents.ts";
@@ -14,6 +13,7 @@ import { DEPLOY_NODE_LABEL, deployedState, swarmServiceName, type TranslationInp
 import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
 import { adoptForDisabledServices, translateMounts, translateVolumes } from "./mounts.ts";
+import { isSwarmName, stackServiceKey } from "../../../base/compose-names.ts";
 import { isOnHostNetwork, translateAttachments, translateNetworks } from "./networks.ts";
 import { isManagerNode } from "./nodes.ts";
 import { locateProject } from "./paths.ts";

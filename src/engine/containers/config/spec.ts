@@ -1,9 +1,9 @@
 /** Converts a container record into the runtime's container spec. Pure. */
 import type { ContainerSpec, Mount, Resources, RootfsSpec, TerminalSize } from "../../../runtime/types.ts";
 import { type ContainerDefaults, ulimitsWithDefaults } from "../../defaults.ts";
+import { processEnv } from "./merge-config.ts";
 import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
 import { terminalSizeOf } from "../io/terminal.ts";
-import { processEnv } from "./merge-config.ts";
 import { securityOptions } from "./validate.ts";
 
 export type HostNames = Pick<ContainerRecord["config"], "Hostname" | "Domainname">;

@@ -6,10 +6,10 @@ import { invalid, notImplemented } from "../../../base/errors.ts";
 import { verifyLog } from "../../logs/validate.ts";
 import type { ContainerConfig, HostConfig } from "../../request-schemas.ts";
 import { parseBool } from "../../values.ts";
+import { validateLimits } from "./limits.ts";
+import { portBindings } from "../network/ports.ts";
 import { checkRestartPolicy } from "../lifecycle/restart-policy.ts";
 import { parseSignal } from "../lifecycle/signals.ts";
-import { portBindings } from "../network/ports.ts";
-import { validateLimits } from "./limits.ts";
 
 export function validateConfig(config: ContainerConfig, host: HostConfig): void {
   if (config.WorkingDir && !config.WorkingDir.startsWith("/")) {

@@ -1,17 +1,17 @@
 /** `docker rm`, and the automatic removal of --rm containers. */
 
-import { conflict, messageOf } from "../../../base/errors.ts";
-import { sleep } from "../../../base/time/clock.ts";
 import { createYielder } from "../../../base/yield.ts";
+import { sleep } from "../../../base/time/clock.ts";
+import { conflict, messageOf } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
-import type { Container } from "../../store/container.ts";
-import { isActiveStatus, next } from "../../store/container-states.ts";
-import { volumeUsers } from "../../store/containers.ts";
-import { retainedTaskOf } from "../../store/retained-task.ts";
 import { emitContainer } from "../event-attributes.ts";
+import type { Container } from "../../store/container.ts";
 import { ownVolumes } from "../files/mounts.ts";
-import { removeTaskFiles } from "../files/task-files.ts";
+import { volumeUsers } from "../../store/containers.ts";
+import { isActiveStatus, next } from "../../store/container-states.ts";
+import { retainedTaskOf } from "../../store/retained-task.ts";
 import { forceKill } from "./stop.ts";
+import { removeTaskFiles } from "../files/task-files.ts";
 
 /** Retry delays for a layer that could not be removed. The last one repeats until the removal succeeds. */
 const removeAgainMs = [2_000, 10_000, 60_000];

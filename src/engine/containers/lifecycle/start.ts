@@ -1,11 +1,11 @@
 /** `docker start` and `docker restart`. */
 import { conflict, SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
-import type { Container } from "../../store/container.ts";
-import { isActiveStatus } from "../../store/container-states.ts";
 import { emitContainer } from "../event-attributes.ts";
+import type { Container } from "../../store/container.ts";
 import { removeNow } from "./remove.ts";
 import { retryStart, startNow } from "./run.ts";
+import { isActiveStatus } from "../../store/container-states.ts";
 import { type StopOptions, stopContainer } from "./stop.ts";
 
 /** Rejects if a user must not start this container, because a swarm task's data is at risk. */

@@ -5,23 +5,23 @@
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore } from "../../store/store.ts";
-import type { NodeCallers } from "../../volumes/volume-search.ts";
-import type { HasReported } from "../common/report-times.ts";
 import { Allocator } from "../deciding/allocator/allocator.ts";
 import { RestoreReconciler } from "../deciding/allocator/restore.ts";
 import { watchEarlierReports } from "../deciding/data/pins/earlier-reports.ts";
-import { watchHostnames } from "../deciding/data/pins/host-names.ts";
-import { EmptyGroups } from "../deciding/data/placement/empty-groups.ts";
-import { LateAnswers } from "../deciding/data/placement/late-answers.ts";
-import { startMigrator } from "../deciding/migrations/migrator.ts";
+import { collectOneOffs } from "../serving/control/one-offs.ts";
+import { VersionCollector } from "../serving/control/versions.ts";
+import type { HasReported } from "../common/report-times.ts";
 import { Enforcer } from "../deciding/orchestrator/enforcer.ts";
 import type { CheckStart, FetchImage } from "../deciding/orchestrator/fetching/image-fetches.ts";
 import { Orchestrator } from "../deciding/orchestrator/orchestrator.ts";
 import { Reaper } from "../deciding/orchestrator/reaper.ts";
 import { Forecaster } from "../deciding/scheduler/forecast.ts";
 import { Scheduler } from "../deciding/scheduler/scheduler.ts";
-import { collectOneOffs } from "../serving/control/one-offs.ts";
-import { VersionCollector } from "../serving/control/versions.ts";
+import type { NodeCallers } from "../../volumes/volume-search.ts";
+import { watchHostnames } from "../deciding/data/pins/host-names.ts";
+import { EmptyGroups } from "../deciding/data/placement/empty-groups.ts";
+import { LateAnswers } from "../deciding/data/placement/late-answers.ts";
+import { startMigrator } from "../deciding/migrations/migrator.ts";
 
 export interface ControlLoops {
   readonly allocator: Allocator;

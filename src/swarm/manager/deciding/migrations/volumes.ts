@@ -13,7 +13,6 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
-import { isOnNode, isScaledToZero } from "../../common/tasks.ts";
 import { pinnedAt } from "../data/copies/follow.ts";
 import { isHeldPin } from "../data/moves/access-site.ts";
 import { allMoves, slotKey } from "../data/moves/record.ts";
@@ -25,6 +24,7 @@ import { pinsOfName, placeOfPin } from "../data/pins/pins.ts";
 import { allPins, pinRecordOf } from "../data/pins/records.ts";
 import { listedPrograms } from "../data/pins/writer-lists.ts";
 import { withListedWriters } from "./databases.ts";
+import { isOnNode, isScaledToZero } from "../../common/tasks.ts";
 import type { MigrationWrite } from "./types.ts";
 
 /** The services with what their tasks have reported, and with the readers of pinned volumes marked. */

@@ -25,11 +25,11 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { StackChange } from "../../../../base/net/stack-names.ts";
 import { policyRevision } from "../../../policy/specs.ts";
 import { hasFeature } from "../../../specs/features.ts";
-import { visibleObject } from "../../../store/internal-secrets.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { versionOf } from "../../../store/objects.ts";
 import { withKeptVolumes } from "../../../volumes/storage.ts";
 import { dependenciesOf, isOver, isSkeinNode, stateOf } from "../../common/tasks.ts";
+import { visibleObject } from "../../../store/internal-secrets.ts";
 import type { PortWait } from "./port-waits.ts";
 import { SentStacks, type ServiceOfStack } from "./sent-stacks.ts";
 

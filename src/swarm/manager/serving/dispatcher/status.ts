@@ -17,8 +17,8 @@ import type { Logger } from "../../../../base/log.ts";
 import { type Clock, sleep } from "../../../../base/time/clock.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
-import { ReconcileLoop } from "../../common/loop.ts";
 import { recordTaskStatus } from "../../deciding/data/index.ts";
+import { ReconcileLoop } from "../../common/loop.ts";
 import { withWireguardTimes } from "../../deciding/overlay/wireguard.ts";
 
 /** Reports are debounced for this long, so that many share a commit. */

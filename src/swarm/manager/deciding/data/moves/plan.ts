@@ -14,10 +14,8 @@ import { isAccessTask } from "../../../../volumes/access.ts";
 import type { StoredMovePlan } from "../../../../volumes/move-status.ts";
 import type { MoveRefusal } from "../../../../volumes/move-views.ts";
 import { anonymousPaths, isBindPath, mountsOf, storageName } from "../../../../volumes/storage.ts";
-import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../../../common/tasks.ts";
 import { FilterPipeline } from "../../scheduler/filters.ts";
 import { NodeSet } from "../../scheduler/nodes.ts";
-import { book } from "../../scheduler/place.ts";
 import {
   coveredStorage,
   looseDirectories,
@@ -27,6 +25,8 @@ import {
   uncoveredStorage,
 } from "../pins/pinned.ts";
 import { boundBy, storedPins } from "../pins/pins.ts";
+import { book } from "../../scheduler/place.ts";
+import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../../../common/tasks.ts";
 import { hasPinRecords } from "../pins/records.ts";
 import { groupOf, type Member, memberLabel, memberOf } from "./members.ts";
 import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "./record.ts";

@@ -10,10 +10,10 @@ import { memoize } from "../../../../../base/collections/memo.ts";
 import { nameOf, nodeNameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { storageName } from "../../../../volumes/storage.ts";
-import { hasStarted, isDesiredRunning, isJob } from "../../../common/tasks.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { modelTask, stays } from "./pinned.ts";
 import { pinnedSources } from "./pins.ts";
+import { hasStarted, isDesiredRunning, isJob } from "../../../common/tasks.ts";
 import { allPins } from "./records.ts";
 
 export interface PinInputs {

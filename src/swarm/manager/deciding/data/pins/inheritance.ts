@@ -4,13 +4,13 @@
  */
 import type { Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../../status/names.ts";
-import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isBindPath, writtenStorage } from "../../../../volumes/storage.ts";
 import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { modelTask, stays } from "./pinned.ts";
 import { excludesNode, hasEverStarted, ownsVolume } from "./pins.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import { constraintsOf, meets } from "../../scheduler/constraints.ts";
 import { allPins, writePins } from "./records.ts";
 import { commonStorage, successorKey } from "./successors.ts";
 

@@ -23,8 +23,8 @@ import { labelValue } from "../../../../../base/labels/values.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf } from "../../../../volumes/storage.ts";
-import { hasStarted, isDesiredRunning, isLost, isOnNode } from "../../../common/tasks.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { hasStarted, isDesiredRunning, isLost, isOnNode } from "../../../common/tasks.ts";
 import { coveredStorage, replicasOf, stays } from "./pinned.ts";
 import { allPins } from "./records.ts";
 

@@ -10,32 +10,32 @@ import {
   type VolumePin,
   VolumePinSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
-import { nameOf, nodeNameOf } from "../../../../status/names.ts";
-import type { Reader } from "../../../../store/memory.ts";
-import { isAccessTask } from "../../../../volumes/access.ts";
 import { KnownCopies } from "../../../../volumes/copies.ts";
 import { storageName } from "../../../../volumes/storage.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import { isAccessTask } from "../../../../volumes/access.ts";
 import { isLost } from "../../../common/tasks.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { placeAvoidingPressure } from "../../scheduler/disk-pressure.ts";
-import { FilterPipeline } from "../../scheduler/filters.ts";
-import type { NodeInfo } from "../../scheduler/nodes.ts";
-import { type Placed, placeTasks } from "../../scheduler/place.ts";
 import { awaitedNode } from "../copies/awaited.ts";
 import { pinsForJob } from "../moves/first-restore.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
 import { migrationWait } from "../pins/before-migration.ts";
 import { coveredStorage, serviceForTask, stays, staysByDefault } from "../pins/pinned.ts";
-import { allows, excludesNode, pinnedSources, storedPins, withPins } from "../pins/pins.ts";
 import { hasPinRecords } from "../pins/records.ts";
 import { replicaWait } from "../writers/replicas.ts";
 import { writerWait, writerWaitOn } from "../writers/waits.ts";
 import { placeAccessJob } from "./access-placement.ts";
 import { type Binding, bindingOf } from "./binding.ts";
-import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch, volumesWithOptions } from "./first-pin.ts";
 import type { NewStacks } from "./new-stacks.ts";
 import { placeAfterPredecessor } from "./predecessor.ts";
+import { placeAvoidingPressure } from "../../scheduler/disk-pressure.ts";
+import { FilterPipeline } from "../../scheduler/filters.ts";
+import type { NodeInfo } from "../../scheduler/nodes.ts";
+import { type Placed, placeTasks } from "../../scheduler/place.ts";
+import { nameOf, nodeNameOf } from "../../../../status/names.ts";
+import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch, volumesWithOptions } from "./first-pin.ts";
 import type { VolumeSearches } from "./volume-searches.ts";
+import { allows, excludesNode, pinnedSources, storedPins, withPins } from "../pins/pins.ts";
 import { movedAwayText, pinWaitText } from "./wait-texts.ts";
 
 export interface PinnedPlacement extends Placed {

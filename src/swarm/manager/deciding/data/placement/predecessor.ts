@@ -8,9 +8,9 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isBindPath, nodeStorageOf, storageName } from "../../../../volumes/storage.ts";
-import { byAge, hasStarted, isDesiredRunning, stateOf, wasRunning } from "../../../common/tasks.ts";
 import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { type Placement, placeTasks } from "../../scheduler/place.ts";
+import { byAge, hasStarted, isDesiredRunning, stateOf, wasRunning } from "../../../common/tasks.ts";
 import { allPins } from "../pins/records.ts";
 
 const writtenSources = (task: Task): string[] =>

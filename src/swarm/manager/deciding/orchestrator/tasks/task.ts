@@ -20,17 +20,17 @@ import {
 import { sameList } from "../../../../../base/collections/list.ts";
 import { memoize } from "../../../../../base/collections/memo.ts";
 import { swarmId } from "../../../../../base/id.ts";
-import { taskLabelsKey } from "../../../../../base/labels/values.ts";
-import { hasPolicyLabels, policyRevision } from "../../../../policy/specs.ts";
 import { hasFeature } from "../../../../specs/features.ts";
+import { hasPolicyLabels, policyRevision } from "../../../../policy/specs.ts";
 import { isStateful } from "../../../../volumes/storage.ts";
-import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../../common/defaults.ts";
-import { byAge, createdAt, hasStarted, isOver, slotOf, stateOf } from "../../../common/tasks.ts";
 import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
 import { keptVolumesOf, needsSingleWriter } from "../../data/planning.ts";
+import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../../common/defaults.ts";
 import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { isUpdateUnderWay, updateConfigOf } from "../updates/update-status.ts";
+import { byAge, createdAt, hasStarted, isOver, slotOf, stateOf } from "../../../common/tasks.ts";
 import { canonicalTaskSpec } from "./canonical-spec.ts";
+import { isUpdateUnderWay, updateConfigOf } from "../updates/update-status.ts";
+import { taskLabelsKey } from "../../../../../base/labels/values.ts";
 
 /** Caps the monitor period of a drain or rebalance: an operator is waiting, and a node's pinned tasks may be down. */
 const MAX_MOVE_MONITOR_MS = 30_000;
