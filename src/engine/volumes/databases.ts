@@ -162,17 +162,19 @@ export class Databases {
     );
   }
 
+  #isPlain({ type, name }: MountPoint): boolean {
+    return type === "volume" && !hasOptionsOrPlugin(this.#host.volumes.find(name));
+  }
+
   /** Returns a test for whether another mount is the same directory, under any name. */
   #comparisonWith(own: MountPoint): (other: MountPoint) => Promise<boolean> {
     const identify = (mount: MountPoint) =>
       this.#identify(create(PinnedDirectorySchema, { source: sourceOf(mount) }), mount.subpath).catch(() => undefined);
-    const isPlain = ({ type, name }: MountPoint) =>
-      type === "volume" && !hasOptionsOrPlugin(this.#host.volumes.find(name));
     let ownIdentity: Promise<string | undefined> | undefined;
     return async (other) => {
       if (sourceOf(own) === sourceOf(other) && own.subpath === other.subpath) return true;
       // Two plain volumes are two directories. So a node with many databases of one image examines none of them.
-      if (own.name !== other.name && isPlain(own) && isPlain(other)) return false;
+      if (own.name !== other.name && this.#isPlain(own) && this.#isPlain(other)) return false;
       ownIdentity ??= identify(own);
       const identity = await ownIdentity;
       if (identity === undefined) return false;
@@ -204,7 +206,13 @@ export class Databases {
     seen.possible = [];
     for (const [server, processes] of Map.groupBy(servers, (found) => found.server.name)) {
       if (processes.some((found) => found.server.isCache) && directories.every(isOfImage)) continue;
-      const shown = shownMounts(record, processes);
+      const own = shownMounts(
+        record,
+        processes.flatMap(({ paths }) => paths),
+      );
+      // Only a plain volume can be moved away from the rest, and reading any other mount might hang.
+      const linked = own.length > 0 && own.every((mount) => this.#isPlain(mount)) ? await processes[0]?.links?.() : [];
+      const shown = [...own, ...shownMounts(record, linked ?? [])];
       if (shown.length > 0) seen.located.add(server);
       const startsSlowly = processes.some((found) => found.startsSlowly);
       const isDue = ageMs >= (startsSlowly ? SLOW_OPEN_FILES_MS : OPEN_FILES_MS);
@@ -235,9 +243,6 @@ export class Databases {
   }
 }
 
-/** The writable mounts, also those in memory, that have a server's working directory or a file that it has locked. */
-function shownMounts({ mounts }: ContainerRecord, processes: readonly ServerProcess[]): MountPoint[] {
-  return processes
-    .flatMap(({ paths }) => paths.flatMap((path) => enclosingMount(mounts, path) ?? []))
-    .filter(({ rw }) => rw);
-}
+/** The writable mounts, also those in memory, that have these paths. */
+const shownMounts = ({ mounts }: ContainerRecord, paths: readonly string[]): MountPoint[] =>
+  paths.flatMap((path) => enclosingMount(mounts, path) ?? []).filter(({ rw }) => rw);

@@ -29,6 +29,19 @@ test("a real server shows its working directory and its locks, and only descenda
   }
 });
 
+test("PostgreSQL shows where its write-ahead log and its tablespaces are", async () => {
+  using dir = mkdtempDisposableSync(join(realpathSync(tmpdir()), "servers-"));
+  copyFileSync("/bin/bash", join(dir.path, "postgres"));
+  mkdirSync(join(dir.path, "pg_tblspc"));
+  symlinkSync("/wal/pg", join(dir.path, "pg_wal"));
+  symlinkSync("/fast/ts", join(dir.path, "pg_tblspc/16384"));
+  using main = spawn("./postgres", ["-c", "read -r _"], { cwd: dir.path });
+  const look = () => findServers(main.pid ?? 0, [main.pid ?? 0]);
+  await eventually("the server has started", async () => (await look()).length > 0);
+  assert.deepEqual(await (await look())[0]?.links?.(), ["/wal/pg", "/fast/ts"]);
+  main.stdin.end();
+});
+
 const volume = (Source: string, Target: string, more = {}) => ({
   Type: "volume",
   Source,
@@ -59,9 +72,9 @@ async function world() {
     container.record.state.pid = ++pids;
     return container;
   };
-  const runs = (name: string, image: string, paths: string[] = ["/"], startsSlowly = false) =>
+  const runs = (name: string, image: string, paths: string[] = ["/"], startsSlowly = false, links: string[] = []) =>
     servers.set(ctx.registry.get(name).record.state.pid, [
-      { server: databaseOfImage(image) ?? assert.fail(), paths, startsSlowly },
+      { server: databaseOfImage(image) ?? assert.fail(), paths, startsSlowly, links: async () => links },
     ]);
   const seen = async (name: string) => {
     const { mounts, isSettled } = await databases.look(ctx.registry.get(name));
@@ -87,6 +100,15 @@ async function world() {
 
 const imageVolume = (path: string) => ({ Volumes: { [path]: {} } });
 const twoVolumes = [volume("data", "/data"), volume("backups", "/backups")];
+
+test("a mount becomes part of a database when it gets a tablespace, and one for backups does not", async () => {
+  await using w = await world();
+  await w.start("db", [...twoVolumes, volume("fast", "/fast")]);
+  w.runs("db", "postgres", ["/data"]);
+  assert.equal(await w.seen("db"), "/data");
+  w.runs("db", "postgres", ["/data"], false, ["/fast/ts"]);
+  assert.equal(await w.seen("db"), "/data,/fast");
+});
 
 test("a server that is still opening its files does not claim a volume for backups", async () => {
   await using w = await world();
