@@ -119,6 +119,36 @@ for (const more of [{}, { secondMount: "static files" }] as const) {
   );
 }
 
+script(
+  "an old copy is restored although the service also has such a directory",
+  { a: { ...files, secondMount: "static files" } },
+  async (world) => {
+    const from = world.homeOf("a");
+    await world.play({ do: "move", service: "a", to: from === "w1" ? "w2" : "w1", wait: 30 });
+    const id = world.cluster.host(from).disk.old[0]?.id;
+    await world.finish(world.operator.call("POST", `/skein/v1/old-copies/${id}/restore?node=${from}`));
+    await world.cluster.time.advanceAsync(60_000);
+    assert.deepEqual(
+      [world.nodesOf("a"), [...new Set(world.cluster.pins.map(({ nodeId }) => nodeId))]],
+      [[from], [from]],
+    );
+  },
+);
+
+script(
+  "an update that adds a volume on another node does not take a service from its directory",
+  { a: { ...files, constraint: "node.role==manager" }, b: { mount: "static files", constraint: "node.hostname==w1" } },
+  async (world) => {
+    const host = world.homeOf("a");
+    const change = { secondMount: "static files", constraint: undefined } as const;
+    await world.play({ do: "edit and deploy", service: "a", change });
+    assert.deepEqual(world.nodesOf("a"), [host]);
+    assert.match(world.shown("a"), new RegExp(`no node has them all.*skein service move app_b.1 ${host}`));
+    await world.play({ do: "deploy the first file" });
+    assert.deepEqual([world.nodesOf("a"), world.shown("a")], [[host], ""]);
+  },
+);
+
 script("a move refuses a database in a bind mount", { a: { ...files, ...server } }, async (world) => {
   await assert.rejects(
     world.finish(world.operator.call("POST", "/skein/v1/services/app_a/move?slot=1")),

@@ -20,7 +20,7 @@ import { pinnedAt } from "../copies/follow.ts";
 import { placeOfPin } from "../pins/pins.ts";
 import { allPins, writePins } from "../pins/records.ts";
 import { isHeldPin } from "./access-site.ts";
-import { isMove } from "./record.ts";
+import { isMove, isReinstate } from "./record.ts";
 
 /** The pins of the data that the move takes along or replaces. */
 function pinsOfMove(move: VolumeMove, volume: string, pins: readonly VolumePin[]): VolumePin[] {
@@ -62,7 +62,8 @@ export function committed(tx: Transaction, move: VolumeMove): VolumeMove {
   // A directory without a database is not copied, and must not draw its slot back.
   const places = new Set([...changed.keys()].map(placeOfPin));
   places.add(placeOfPin({ nodeId: move.sourceNodeId, slot: move.slot, serviceName: move.serviceName }));
-  for (const pin of isMove(move) ? pins : []) {
+  const changesNode = isMove(move) || (isReinstate(move) && move.sourceNodeId !== move.targetNodeId);
+  for (const pin of changesNode ? pins : []) {
     if (!isBindPath(pin.source) || !places.has(placeOfPin(pin))) continue;
     // The pin of a path that is no longer mounted still says where its files are.
     const service = tx.byName("service", pin.serviceName);

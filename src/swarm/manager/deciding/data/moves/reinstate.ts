@@ -15,7 +15,7 @@ import { reportsCopies } from "../../../../volumes/copies.ts";
 import { storageName } from "../../../../volumes/storage.ts";
 import { FilterPipeline } from "../../scheduler/filters.ts";
 import { NodeSet } from "../../scheduler/nodes.ts";
-import { stays } from "../pins/pinned.ts";
+import { looseDirectories, stays } from "../pins/pinned.ts";
 import { boundBy, placeOfPin, storedPins } from "../pins/pins.ts";
 import { book } from "../../scheduler/place.ts";
 import { isLost, isReconnecting } from "../../../common/tasks.ts";
@@ -60,9 +60,12 @@ function placementObstacle(move: VolumeMove, view: Reader): string | undefined {
   const info = nodes.get(targetNodeId);
   for (const task of reinstatedTasks(move, view)) {
     const name = task.serviceAnnotations?.name ?? "";
+    const service = view.byName("service", name);
+    // As in a move, a directory without a database does not hold its slot.
+    const free = [...volumes, ...(service ? looseDirectories(task, service) : [])];
     const left = boundBy(pins, name, task)
       .flat()
-      .find(({ nodeId, source }) => nodeId !== targetNodeId && !volumes.includes(source));
+      .find(({ nodeId, source }) => nodeId !== targetNodeId && !free.includes(source));
     if (left) return `${name}.${task.slot} also needs ${storageName(left.source)} on ${left.hostname}`;
     if (!info || isReconnecting(info.node)) continue;
     const pipeline = new FilterPipeline(task, nodes.all());

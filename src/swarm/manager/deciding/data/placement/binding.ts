@@ -18,6 +18,8 @@ export interface Binding {
   readonly model: Task;
   /** One list of pins for each source that has any. The task needs a node that is on all of them. */
   readonly bound: VolumePin[][];
+  /** The pins of the directories that the slot would leave for its volumes. */
+  readonly yielded?: VolumePin[][];
   /** The services that will follow the task, if no pin decides yet. */
   readonly followers: readonly Service[];
   /** The nodes that have the volumes of the service's other replicas, if the user keeps those separate. */
@@ -106,9 +108,11 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
     );
     const isNew = ({ source }: VolumePin) => !bound.flat().some((pin) => pin.source === source);
     const warning = exclusionWarning(direct.filter((pin) => isExcluded(pin) && isNew(pin)));
+    const kept = withoutYielding(bound, looseDirectories(task, service));
     return {
       model,
-      bound: withoutYielding(bound, looseDirectories(task, service)),
+      bound: kept,
+      yielded: bound.filter((list) => !kept.includes(list)),
       followers: [],
       taken: new Set(),
       warning,

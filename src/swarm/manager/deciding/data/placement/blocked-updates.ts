@@ -46,6 +46,15 @@ export function splitDataWait(bound: readonly VolumePin[][], name: string, view:
   return [`${awaitedNodesText(bound, view)}: no node has them all`, ...advice].filter(Boolean).join(". ");
 }
 
+/** A volume that is new to a slot must not take it away from a directory that it still mounts. */
+function directoryWait(task: Task, next: Task, service: Service, pins: readonly VolumePin[], view: Reader) {
+  const { bound, yielded = [] } = bindingOf(next, service, pins, view);
+  if (yielded.length === 0) return undefined;
+  const used = bindingOf(task, service, pins, view).bound.flat();
+  const left = yielded.filter((list) => list.some((pin) => used.includes(pin)));
+  return left.length > 0 ? splitDataWait([...left, ...bound], nameOf(service), view) : undefined;
+}
+
 /** Says what the service's spec would wait for in the slot of `task`, whose own version has run and need not wait. */
 export function blockedUpdateWait(
   task: Task,
@@ -63,7 +72,7 @@ export function blockedUpdateWait(
     return writerWait(version, service, bound, view) ?? splitDataWait(bound, nameOf(service), view);
   };
   const next = { ...modelTask(service), slot: task.slot };
-  const wait = waitOf(next) ?? separationWait(next, service, view);
+  const wait = waitOf(next) ?? directoryWait(task, next, service, pins(), view) ?? separationWait(next, service, view);
   // A slot that was released for this update has no data with which its version could go on.
   return wait && !waitOf(task) && !isReleasedForUpdate(task, pinInputs(service, view)) ? wait : undefined;
 }
