@@ -1,6 +1,6 @@
 /** Decoders that swarm specs need beyond those of `base/go-json.ts`. */
 import { notImplemented } from "../../../base/errors.ts";
-import { type Decoder, struct } from "../../../base/go-json.ts";
+import { type Decoder, str, struct } from "../../../base/go-json.ts";
 
 function isZero(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;
@@ -24,6 +24,5 @@ export const marker: Decoder<boolean> = (value) => value !== undefined && value 
 /** `[]byte`: base64 in JSON. */
 export const base64: Decoder<Uint8Array> = (value, path) => {
   if (value === undefined || value === null) return new Uint8Array();
-  if (typeof value !== "string") struct({})(value, path);
-  return Buffer.from(String(value), "base64");
+  return Buffer.from(str(value, path), "base64");
 };
