@@ -6,6 +6,9 @@ import type { GossipView } from "./types.ts";
 
 const GOSSIP_PORT = 7946;
 
+/** These counters are listed before their first event. */
+const noTraffic = { packets: 0, streams: 0, pushPulls: 0, bulkSyncs: 0 };
+
 export function gossipView(
   cluster: ClusterNetworking,
   gossip: Pick<Gossip, "name" | "members" | "stats"> | undefined,
@@ -34,7 +37,10 @@ export function gossipView(
       .sort((a, b) => (a.address < b.address ? -1 : a.address > b.address ? 1 : a.sinceMs - b.sinceMs)),
     queues: below(counted, "queue."),
     dropped: { ...below(counted, "dropped."), ...below(counted, "ignored.") },
-    counters: Object.fromEntries(Object.entries(counted).filter(([name]) => !/^(queue|dropped|ignored)\./.test(name))),
+    counters: {
+      ...noTraffic,
+      ...Object.fromEntries(Object.entries(counted).filter(([name]) => !/^(queue|dropped|ignored)\./.test(name))),
+    },
   };
 }
 

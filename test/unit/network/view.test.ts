@@ -307,7 +307,7 @@ test("gossip: counters by what they are about, keys by their ids", () => {
   assert.equal(view.health, 2);
   assert.deepEqual(view.queues, { members: 1 });
   assert.deepEqual(view.dropped, { crc: 3, full: 4 });
-  assert.deepEqual(view.counters, { packets: 9 });
+  assert.deepEqual(view.counters, { packets: 9, streams: 0, pushPulls: 0, bulkSyncs: 0 });
   assert.deepEqual(view.keys, [{ id: "abcd1234", lamportTime: "7", use: "send" }]);
   assert.deepEqual(
     view.members.map(({ name, state, skein, networks }) => [name, state, skein, networks]),
@@ -318,5 +318,11 @@ test("gossip: counters by what they are about, keys by their ids", () => {
   );
   assert.equal(gossipView(cluster, undefined, [], () => false).name, undefined);
   const refuting = { name: "me", members: () => [], stats: () => ({ refuted: 2 }) };
-  assert.deepEqual(gossipView(cluster, refuting, [], () => false).counters, { refuted: 2 });
+  assert.deepEqual(gossipView(cluster, refuting, [], () => false).counters, {
+    refuted: 2,
+    packets: 0,
+    streams: 0,
+    pushPulls: 0,
+    bulkSyncs: 0,
+  });
 });
