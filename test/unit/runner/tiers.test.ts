@@ -50,7 +50,7 @@ test("a slow file starts first, then the daemons outside of labs, the virtual ma
   const jobs = all.filter(({ name }) => !isInProcess(name));
   assert.deepEqual(new Set(all.slice(jobs.length).map(({ name }) => folderOf(name))), new Set(["sim"]));
   assert.match(slow?.name ?? "", /backward-compat/);
-  const areLabs = jobs.map(({ name, needsImages }) => needsImages || folderOf(name) === "e2e");
+  const areLabs = jobs.map(({ name, needsImages }) => needsImages || ["e2e", "encryption"].includes(folderOf(name)));
   assert.match(jobs[areLabs.indexOf(true)]?.name ?? "", /encrypted-short/);
   assert.ok(areLabs.lastIndexOf(false) < areLabs.indexOf(true));
 });
