@@ -8,6 +8,7 @@ import { LabProject } from "../support/compose-project.ts";
 import { posingAs } from "../support/database-images.ts";
 import { TestLab } from "../support/lab.ts";
 import { StackSteps } from "../support/stack-steps.ts";
+import { eventually } from "../support/wait.ts";
 
 const role = (name: string, ...volumes: string[]) => ({
   image: "alpine",
@@ -104,3 +105,18 @@ for (const command of ["docker stack deploy", "skein deploy"]) {
     }
   });
 }
+
+test("a database starts although a client in its image has failed on a volume of both", async () => {
+  for (const { name } of lab.lab.spec.hosts) await lab.ok(name, "tag", "alpine", "postgres:17");
+  await using project = await LabProject.create(lab, "dumps", {});
+  const steps = new StackSteps(lab, project);
+  const backup = { image: "postgres:17", command: ["sh", "-c", "exit 1"], volumes: ["dumps:/dumps"] };
+  const db = { ...backup, command: ["sh", "-c", posingAs()], volumes: ["data:/data", "dumps:/dumps"] };
+  const volumes = { data: {}, dumps: {} };
+  await steps.deploy("dumps", { services: { backup }, volumes });
+  await eventually("the client has failed", async () =>
+    (await lab.ok("manager", "service", "ps", "dumps_backup")).includes("Failed"),
+  );
+  await steps.deploy("dumps", { services: { backup, db }, volumes });
+  await steps.nodesOf("dumps_db");
+});

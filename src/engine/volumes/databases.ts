@@ -30,6 +30,8 @@ const OPEN_FILES_MS = 10_000;
 const SLOW_OPEN_FILES_MS = 60_000;
 /** An entrypoint gets this long to start a server before the container is reported to have none. */
 const ENTRYPOINT_MS = 10_000;
+/** From this exit status on, a signal has ended the program. */
+const FIRST_SIGNAL_STATUS = 128;
 /** A directory that takes this much longer to respond than the container's own is on another file system. */
 const IDENTIFY_MS = 2_000;
 
@@ -84,11 +86,16 @@ export class Databases {
     return { mounts, server: first.server, isSettled: possible.every(({ mount }) => mount.own) };
   }
 
-  /** Whether a container in which no server has been seen is past starting one. */
+  /**
+   * Whether a container in which no server has been seen is past starting one. A failure counts too: a client in a
+   * server's image fails until that server runs, which would otherwise wait for the client.
+   */
   #runsNone({ up, record }: Container): boolean {
     const { startedAt, exitCode, status } = record.state;
     const ageMs = this.#host.clock.now() - (parseRfc3339(startedAt) ?? 0);
-    return !namesServer(record) && (up ? ageMs >= ENTRYPOINT_MS : status === "exited" && exitCode === 0);
+    return (
+      !namesServer(record) && (up ? ageMs >= ENTRYPOINT_MS : status === "exited" && exitCode < FIRST_SIGNAL_STATUS)
+    );
   }
 
   /**

@@ -34,7 +34,7 @@ export function simDatabases(machine: SimMachine, clock: Clock, get: (ref: strin
     if (!mount || !seen.has(container))
       return {
         mounts: [],
-        isSettled: ranMs >= SETTLE_MS || (status === "exited" && exitCode === 0 && !container.wasStopped),
+        isSettled: ranMs >= SETTLE_MS || (status === "exited" && exitCode < 128 && !container.wasStopped),
       };
     const volume = mount.kind === "anonymous" && { volume: mount.source };
     return { mounts: [{ target: mount.target, server: SERVER, ...volume }], server: SERVER, isSettled: true };

@@ -167,6 +167,18 @@ test("a container has no server after ten seconds, unless its command is one", a
   assert.deepEqual([await w.seen("dump"), await w.seen("slow")], ["", "…"]);
 });
 
+test("a client that fails has no server, but one that was killed may have been about to start it", async () => {
+  await using w = await world();
+  for (const [name, exitCode, expected] of [
+    ["failed", 1, ""],
+    ["killed", 137, "…"],
+  ] as const) {
+    const container = await w.create(name, twoVolumes, { Cmd: ["pg_dump"] });
+    Object.assign(container.record.state, { status: "exited", exitCode });
+    assert.equal(await w.seen(name), expected);
+  }
+});
+
 test("a server is beside a container that writes its directory at the same path, under any name", async () => {
   await using w = await world();
   const db = await w.start("db", twoVolumes);
