@@ -478,7 +478,7 @@ for (const remedy of ["rm", "multiple writers"]) {
     withSecond(onDirectory, async (world) => {
       await createCopy(world, "app_c", "/link");
       await pass(world);
-      assert.match(shown(world, "app_c"), /^waiting for app_b\.1, which runs PostgreSQL on bind mount .link/);
+      assert.match(shown(world, "app_c"), /^waiting for service app_b, which runs PostgreSQL on bind mount .link/);
       assert.deepEqual([runningOn(world), runningOn(world, "app_c")], [["w1"], []]);
       if (remedy === "rm") await world.perform({ do: "remove", service: "b" });
       else await world.call("POST", "/skein/v1/services/app_c/pin?multipleWriters=1");

@@ -184,6 +184,11 @@ function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
     return swarm.view
       .all("task")
       .some((other) => isLive(other) && other.id !== task.id && swarm.slotOf(other) === writer);
+  const [, server] = /^waiting for service (\w+), which runs/.exec(reason) ?? [];
+  if (server)
+    return swarm.view
+      .tasksOfService(swarm.view.byName("service", server)?.id ?? "")
+      .some((other) => isLive(other) && other.serviceId !== task.serviceId && other.nodeId === task.nodeId);
   if (stateOf(task) !== TaskState.PENDING || reason === "") return false;
   if (reason.includes("although the replicas are to be separate")) return keepsReplicasApart(service) && task.slot > 1n;
   if (swarm.intentOf(task).name === JOB) return hasNoSite(swarm, task);
@@ -289,7 +294,8 @@ export function* slotsThatCouldWork(swarm: Observer): Iterable<string> {
         continue;
       // `remainingProblems` checks the reasons of these.
       const hasNoPlace =
-        stateOf(task) === TaskState.PENDING || /^waiting for (?:its files|\S+, which runs)/.test(reasonOf(task));
+        stateOf(task) === TaskState.PENDING ||
+        /^waiting for (?:its files|(?:service )?\S+, which runs)/.test(reasonOf(task));
       const lacksData = swarm
         .neighboursOf(task)
         .before.slice(-1)

@@ -98,7 +98,7 @@ script(
   "the node holds a second server that was placed before the first was seen, and the managers take it back",
   { a: database, b: { ...database, download: 5 } },
   async (world) => {
-    assert.match(world.cluster.log.join("\n"), /app_b.* waiting for app_a\.1, which runs PostgreSQL/);
+    assert.match(world.cluster.log.join("\n"), /app_b.* waiting for service app_a, which runs PostgreSQL/);
     await world.play({ fault: "container crash", host: "a" });
     assert.deepEqual([world.nodesOf("a").length, world.nodesOf("b")], [1, []]);
     assert.match(world.shown("b"), /^waiting for service app_a/);
