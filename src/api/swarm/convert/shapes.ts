@@ -1,6 +1,6 @@
 /** Decoders that swarm specs need beyond those of `base/go-json.ts`. */
 import { notImplemented } from "../../../base/errors.ts";
-import { type Decoder, str, struct } from "../../../base/go-json.ts";
+import { type Decoder, str } from "../../../base/go-json.ts";
 
 function isZero(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;
