@@ -142,3 +142,45 @@ script(
     assert.ok(nodes.has(world.homeOf("a")));
   },
 );
+
+for (const mount of ["anonymous volume", "image's volume"] as const) {
+  script(
+    `an empty volume stays with a task that also has an ${mount}`,
+    { a: joinedByReader.a, b: { mount, replicas: 0 }, c: { replicas: 0 } },
+    async (world) => {
+      const change = { mount, secondMount: "read-only static files", stay: true, replicas: 1 } as const;
+      await world.play({ do: "edit and deploy", service: "b", change });
+      assert.notEqual(world.homeOf("b"), world.homeOf("a"));
+      const before = world.containerIds;
+      await world.play({ do: "edit and deploy", service: "c", change: { ...site.a, replicas: 1 }, wait: 40 });
+      assert.deepEqual(
+        before.filter((id) => !world.containerIds.includes(id)),
+        [],
+      );
+      assert.match(world.shown("c"), /skein service move /);
+    },
+  );
+}
+
+for (const mount of ["shared volume", "read-only volume"] as const) {
+  inAnyOrder(
+    `replicas with a host port spread, although they have a ${mount} of a group`,
+    { a: { mount: "shared volume", replicas: 2 }, b: { mount, replicas: 3, port: "host" } },
+    async (world) => {
+      const nodes = new Set(world.nodesOf("b"));
+      assert.equal(nodes.size, 3);
+      assert.ok(nodes.has(world.homeOf("a")));
+    },
+  );
+}
+
+script(
+  "a move refuses a database in a volume with options",
+  { a: { mount: "external volume", secondMount: "static files", database: "usual image" } },
+  async (world) => {
+    const home = world.homeOf("a");
+    await world.play({ do: "move", service: "a", to: home === "w2" ? "w1" : "w2", wait: 30 });
+    assert.equal(world.homeOf("a"), home);
+    assert.match(world.cluster.log.join("\n"), /app_a\.1 has a database in volume nas, which cannot be copied/);
+  },
+);

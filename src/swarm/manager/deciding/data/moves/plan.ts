@@ -18,6 +18,7 @@ import { FilterPipeline } from "../../scheduler/filters.ts";
 import { NodeSet } from "../../scheduler/nodes.ts";
 import {
   coveredStorage,
+  declaresDatabase,
   looseDirectories,
   stays,
   staysByDefault,
@@ -28,6 +29,7 @@ import { boundBy, storedPins } from "../pins/pins.ts";
 import { book } from "../../scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../../../common/tasks.ts";
 import { hasPinRecords } from "../pins/records.ts";
+import { reportedServer } from "../writers/servers.ts";
 import { groupOf, type Member, memberLabel, memberOf } from "./members.ts";
 import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "./record.ts";
 import { reinstatedTasks } from "./reinstate.ts";
@@ -110,6 +112,7 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
           return refusal(`${reason}${advice}`, ...commands);
         }),
     ),
+    ...members.flatMap(databasesLeftBehind),
     ...otherUsers(sourceNodeId, volumes, members, view),
     ...otherMoves(subject, volumes, view),
     ...(source ? nodeRefusals(source, target, view) : [removedSource(first, bound[0]?.hostname || sourceNodeId)]),
@@ -242,6 +245,15 @@ export function targetRefusals(
     }
   }
   return refusals;
+}
+
+function databasesLeftBehind(member: Member): MoveRefusal[] {
+  const { next, service, tasks } = member;
+  return uncoveredStorage(next, service)
+    .filter((it) => (declaresDatabase(service) && it.isLocalVolume) || tasks.some((task) => reportedServer(task, it)))
+    .map(({ source }) =>
+      refusal(`${memberLabel(member)} has a database in ${storageName(source)}, which cannot be copied`),
+    );
 }
 
 function leftBehind(member: Member): string[] {

@@ -26,7 +26,7 @@ import { excludesNode, hasEverStarted, pinsOfName, withPins } from "./pins.ts";
 import { allPins, knowsDatabases, pinRecordOf, writePinRecord, writePins } from "./records.ts";
 
 /** Every host has its own, and services mount them for its settings and logs. */
-const hostDirectories = /^\/(etc|var\/log)(\/|$)/;
+export const hostDirectories = /^\/(etc|var\/log)(\/|$)/;
 
 export const writtenDirectories = (task: Task): TaskStorage[] =>
   writtenStorage(task).filter(({ source }) => isBindPath(source));

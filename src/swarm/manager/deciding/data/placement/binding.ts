@@ -7,6 +7,7 @@ import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { isBindPath, type TaskStorage, writtenStorage } from "../../../../volumes/storage.ts";
 import { isJob } from "../../../common/tasks.ts";
+import { hostPorts } from "../../scheduler/nodes.ts";
 import { databasePins } from "../pins/directories.ts";
 import { groupMembers, groupVolumes } from "../pins/groups.ts";
 import { allowsMultipleWriters, coveredStorage, looseDirectories, modelTask } from "../pins/pinned.ts";
@@ -46,6 +47,7 @@ const isSingle = (own: readonly VolumePin[]): boolean =>
   own.length > 0 && own.every(({ spreads, nodeId }) => !spreads && nodeId === own[0]?.nodeId);
 
 function replicasShareNode(
+  task: Task,
   service: Service,
   members: readonly Service[],
   own: readonly VolumePin[],
@@ -53,6 +55,7 @@ function replicasShareNode(
 ): boolean {
   if (separatesReplicas(service)) return false;
   if (allowsMultipleWriters(service) || sharesVolumesWithReplicas(modelTask(service))) return true;
+  if (hostPorts(task).length > 0) return false;
   // Replicas that are spread already may be a cluster, which a reader must not turn into writers of one volume.
   if (new Set(own.map(({ nodeId }) => nodeId)).size > 1) return false;
   if (databaseMounts(service, view).some(({ isLikely }) => isLikely)) return false;
@@ -121,11 +124,12 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
 
   // A task of an earlier version may mount nothing that ties it to its service's present group.
   const members = storage.length > 0 ? groupMembers(service, view) : [];
-  const sharing = replicasShareNode(service, members, own, view) ? "shared" : "separate";
+  const sharing = replicasShareNode(task, service, members, own, view) ? "shared" : "separate";
   const spreads = sharing === "separate" && own.length > 0;
   const model = withMounts(task, mounts, sharing);
   const written = new Set(writtenStorage(model).flatMap(({ source, isLocalVolume }) => (isLocalVolume ? source : [])));
-  const others = separatesReplicas(service) ? own.filter(({ source }) => written.has(source)) : [];
+  const writers = separatesReplicas(service) ? own.filter(({ source }) => written.has(source)) : [];
+  const others = spreads && hostPorts(task).length > 0 ? own : writers;
   const taken = new Set(others.map(({ nodeId }) => nodeId));
   const isOfOtherReplica = (pin: VolumePin) => pin.slot !== task.slot || taken.has(pin.nodeId);
   const isFollowed = (pin: VolumePin) =>

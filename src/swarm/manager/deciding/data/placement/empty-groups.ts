@@ -3,7 +3,7 @@
  * empty follow the other. Their pins are marked and their tasks stopped; then their node is asked again, and the pins end.
  */
 import { create } from "@bufbuild/protobuf";
-import { type Node, type Task, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Node, type Service, type Task, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { Mount_Type } from "#proto/docker/swarmkit/types_pb.js";
 import type { Logger } from "../../../../../base/log.ts";
 import type { Clock } from "../../../../../base/time/clock.ts";
@@ -11,7 +11,7 @@ import { hasFeature } from "../../../../specs/features.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { ObjectStore } from "../../../../store/store.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
-import { isBindPath } from "../../../../volumes/storage.ts";
+import { anonymousPaths, isBindPath } from "../../../../volumes/storage.ts";
 import { type NodeCallers, searchVolumes } from "../../../../volumes/volume-search.ts";
 import { timestampMs } from "../../../common/defaults.ts";
 import { ReconcileLoop } from "../../../common/loop.ts";
@@ -20,8 +20,9 @@ import { evict } from "../../orchestrator/evict.ts";
 import { memberOf } from "../moves/members.ts";
 import { targetRefusals } from "../moves/plan.ts";
 import { allMoves, blocksAccess } from "../moves/record.ts";
+import { hostDirectories } from "../pins/directories.ts";
 import { groupVolumes } from "../pins/groups.ts";
-import { modelTask, stays } from "../pins/pinned.ts";
+import { modelTask, stays, uncoveredStorage } from "../pins/pinned.ts";
 import { pinnedSources, placeOfPin, placeOfTask, storedPins } from "../pins/pins.ts";
 import { allPins, knowsDatabases, pinRecordOf, writePins } from "../pins/records.ts";
 import { withGroup } from "../pins/release.ts";
@@ -73,6 +74,11 @@ function splitGroups(view: Reader): Site[][] {
   });
 }
 
+/** Whether the task may have written files on its node that no pin covers. */
+const hasOtherFiles = (task: Task, service: Service): boolean =>
+  anonymousPaths(task).length > 0 ||
+  uncoveredStorage(task, service).some(({ source }) => !hostDirectories.test(source));
+
 /** Whether the group's slots would all start on the target, and leave nothing behind. */
 function canFollow(site: Site, target: Node, view: Reader): boolean {
   const sources = sourcesOf(site);
@@ -81,7 +87,8 @@ function canFollow(site: Site, target: Node, view: Reader): boolean {
   const slots = new Map(site.pins.map((pin) => [placeOfPin(pin), pin]));
   const isMember = (task: Task) => {
     const service = view.get("service", task.serviceId);
-    return !service || (stays(service) && !isJob(service) && slots.has(placeOfTask(task, view)));
+    if (!service) return true;
+    return stays(service) && !isJob(service) && slots.has(placeOfTask(task, view)) && !hasOtherFiles(task, service);
   };
   if (!sources.every(isOnlyHere) || !usersOf(site, view).every(isMember)) return false;
   const members = [...slots.values()].flatMap(({ serviceName, slot }) => {
