@@ -8,7 +8,7 @@ import { LabProject } from "../support/compose-project.ts";
 import { posingAs } from "../support/database-images.ts";
 import { TestLab } from "../support/lab.ts";
 import { StackSteps } from "../support/stack-steps.ts";
-import { eventually } from "../support/wait.ts";
+import { consistently, eventually } from "../support/wait.ts";
 
 const role = (name: string, ...volumes: string[]) => ({
   image: "alpine",
@@ -119,4 +119,32 @@ test("a database starts although a client in its image has failed on a volume of
   );
   await steps.deploy("dumps", { services: { backup, db }, volumes });
   await steps.nodesOf("dumps_db");
+});
+
+test("a new reader of two groups restarts no service that has files beside its empty volume", async () => {
+  const create = (name: string, command: string, ...mounts: string[]) =>
+    lab.ok(
+      "manager",
+      ...["service", "create", "--detach", "--init", "--no-resolve-image", "--name", name],
+      ...mounts.flatMap((mount) => ["--mount", mount]),
+      ...["alpine", "sh", "-c", `${command}; sleep 1d`],
+    );
+  const tasksOf = (name: string) => lab.ok("manager", "service", "ps", "--format", "{{.Node}} {{.CurrentState}}", name);
+  const startOn = async (node: string, ...given: Parameters<typeof create>) => {
+    for (const { name } of lab.lab.spec.hosts)
+      await lab.ok("manager", "node", "update", "--availability", name === node ? "active" : "pause", name);
+    await create(...given);
+    await eventually(`${given[0]} runs`, async () => (await tasksOf(given[0])).startsWith(`${node} Running`));
+  };
+  const device = `volume-opt=type=none,volume-opt=o=bind,volume-opt=device=${lab.lab.spec.stateDir}`;
+  await startOn("manager", "files", "echo hi >/media/a", "src=media,dst=/media");
+  await startOn("worker-1", "store", "true", `src=rows,dst=/data,${device}`, "src=exports,dst=/exports");
+  for (const { name } of lab.lab.spec.hosts) await lab.ok("manager", "node", "update", "--availability=active", name);
+  await create("ship", "true", "src=media,dst=/media,ro", "src=exports,dst=/exports,ro");
+  await consistently(
+    "the store keeps its task",
+    async () => /^worker-1 Running.*$/.test(await tasksOf("store")),
+    8_000,
+  );
+  assert.match(await lab.ok("manager", "service", "ps", "--no-trunc", "ship"), /skein service move /);
 });
