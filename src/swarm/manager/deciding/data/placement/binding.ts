@@ -13,6 +13,7 @@ import { groupMembers, groupVolumes } from "../pins/groups.ts";
 import { allowsMultipleWriters, coveredStorage, looseDirectories, modelTask } from "../pins/pinned.ts";
 import { boundBy, excludesNode, sharesVolumesWithReplicas } from "../pins/pins.ts";
 import { databaseMounts, separatesReplicas } from "../writers/replicas.ts";
+import { writingVersion } from "../writers/waits.ts";
 
 export interface Binding {
   /** The task with only the mounts that decide its node. Before its first pin, those may include its group's volumes. */
@@ -68,7 +69,10 @@ function followedDirectory(task: Task, service: Service, own: readonly VolumePin
     if (!isBindPath(storage.source)) continue;
     const replicas = own.filter(({ source }) => source === storage.source);
     if (isSingle(replicas) && !isJob(service) && !allowsMultipleWriters(service)) return [replicas];
-    const pins = databasePins({ task, service, storage }, view);
+    const known = databasePins({ task, service, storage }, view);
+    // Beside a database that runs, what another service has left at that path is an old copy.
+    const live = known.filter((pin) => pin.mounts.some((mount) => writingVersion(pin, mount, view)));
+    const pins = live.length > 0 ? live : known;
     const sameSlot = pins.filter(({ slot }) => slot === task.slot);
     if (sameSlot.length > 0) return [sameSlot];
     if (pins.length > 0 && replicas.length === 0) return [pins];
