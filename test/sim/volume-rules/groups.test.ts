@@ -184,3 +184,21 @@ script(
     assert.match(world.cluster.log.join("\n"), /app_a\.1 has a database in volume nas, which cannot be copied/);
   },
 );
+
+for (const [live, old] of [
+  ["a", "c"],
+  ["c", "a"],
+] as const) {
+  script(
+    `a new reader joins service ${live}, and not the copy that the removed service ${old} has left`,
+    {
+      a: { mount: "shared volume", constraint: "node.role==manager" },
+      b: { mount: "read-only volume", replicas: 0 },
+      c: { mount: "shared volume", constraint: "node.hostname==w1" },
+    },
+    async (world) => {
+      await world.play({ do: "remove", service: old }, { do: "scale", service: "b", replicas: 1 });
+      assert.equal(world.homeOf("b"), world.homeOf(live));
+    },
+  );
+}

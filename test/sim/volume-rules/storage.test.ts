@@ -164,20 +164,21 @@ script(
   },
 );
 
-const project = { mount: "shared directory", database: "usual image" } as const;
-
-script(
-  "a renamed database waits for the one that runs, although another node has an old copy at that path",
-  { a: { ...project, constraint: "node.role==manager" }, c: { ...project, constraint: "node.hostname==w1" } },
-  async (world) => {
-    await world.play(
-      { do: "edit and deploy", service: "c", change: { replicas: 0 } },
-      { do: "edit and deploy", service: "a", change: { constraint: undefined } },
-    );
-    const home = world.homeOf("a");
-    await world.play({ do: "rename", service: "a", to: "b", wait: 60 });
-    assert.match(world.shown("b"), /^waiting for service app_a/);
-    await world.play({ do: "deploy", prune: true, wait: 40 });
-    assert.equal(world.homeOf("b"), home);
-  },
-);
+for (const mount of ["shared directory", "shared volume"] as const) {
+  const project = { mount, database: "usual image" } as const;
+  script(
+    `a renamed database waits for the one that runs, although another node has an old copy of its ${mount}`,
+    { a: { ...project, constraint: "node.role==manager" }, c: { ...project, constraint: "node.hostname==w1" } },
+    async (world) => {
+      await world.play(
+        { do: "edit and deploy", service: "c", change: { replicas: 0 } },
+        { do: "edit and deploy", service: "a", change: { constraint: undefined } },
+      );
+      const home = world.homeOf("a");
+      await world.play({ do: "rename", service: "a", to: "b", wait: 60 });
+      assert.match(world.shown("b"), /^waiting for service app_a/);
+      await world.play({ do: "deploy", prune: true, wait: 40 });
+      assert.equal(world.homeOf("b"), home);
+    },
+  );
+}

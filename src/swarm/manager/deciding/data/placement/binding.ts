@@ -63,16 +63,27 @@ function replicasShareNode(
   return members.length > 0 || (isSingle(own) && !isJob(service));
 }
 
+/** Where another service writes to a source, a copy that nothing uses is an old one. A database yields only to a database. */
+function withoutOldCopies(pins: readonly VolumePin[], name: string, view: Reader): VolumePin[] {
+  const hasDatabase = ({ mounts }: VolumePin) => mounts.some(({ server, isWriter }) => isWriter || server !== "");
+  const live = pins.filter(
+    (pin) => pin.serviceName !== name && !pin.provisional && pin.mounts.some((it) => writingVersion(pin, it, view)),
+  );
+  return pins.filter((pin) => {
+    const current = live.filter(({ source }) => source === pin.source);
+    if (pin.serviceName === name || current.some(({ nodeId }) => nodeId === pin.nodeId)) return true;
+    const copy = pins.filter(({ source, nodeId }) => source === pin.source && nodeId === pin.nodeId);
+    return !(copy.some(hasDatabase) ? current.some(hasDatabase) : current.length > 0);
+  });
+}
+
 /** Unrelated services mount the same paths, so a new slot follows only a database in one, or its own single replica. */
 function followedDirectory(task: Task, service: Service, own: readonly VolumePin[], view: Reader): VolumePin[][] {
   for (const storage of separatesReplicas(service) ? [] : coveredStorage(task, service)) {
     if (!isBindPath(storage.source)) continue;
     const replicas = own.filter(({ source }) => source === storage.source);
     if (isSingle(replicas) && !isJob(service) && !allowsMultipleWriters(service)) return [replicas];
-    const known = databasePins({ task, service, storage }, view);
-    // Beside a database that runs, what another service has left at that path is an old copy.
-    const live = known.filter((pin) => pin.mounts.some((mount) => writingVersion(pin, mount, view)));
-    const pins = live.length > 0 ? live : known;
+    const pins = withoutOldCopies(databasePins({ task, service, storage }, view), nameOf(service), view);
     const sameSlot = pins.filter(({ slot }) => slot === task.slot);
     if (sameSlot.length > 0) return [sameSlot];
     if (pins.length > 0 && replicas.length === 0) return [pins];
@@ -132,13 +143,13 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
   const spreads = sharing === "separate" && own.length > 0;
   const model = withMounts(task, mounts, sharing);
   const written = new Set(writtenStorage(model).flatMap(({ source, isLocalVolume }) => (isLocalVolume ? source : [])));
-  const writers = separatesReplicas(service) ? own.filter(({ source }) => written.has(source)) : [];
-  const others = spreads && hostPorts(task).length > 0 ? own : writers;
+  const others = separatesReplicas(service) ? own.filter(({ source }) => written.has(source)) : [];
   const taken = new Set(others.map(({ nodeId }) => nodeId));
-  const isOfOtherReplica = (pin: VolumePin) => pin.slot !== task.slot || taken.has(pin.nodeId);
+  const occupied = hostPorts(task).length > 0 ? new Set(own.map(({ nodeId }) => nodeId)) : taken;
+  const isOfOtherReplica = (pin: VolumePin) => pin.slot !== task.slot || occupied.has(pin.nodeId);
   const isFollowed = (pin: VolumePin) =>
     !isExcluded(pin) && !(spreads && pin.serviceName !== name && isOfOtherReplica(pin));
-  const followed = direct.filter(isFollowed);
+  const followed = withoutOldCopies(direct.filter(isFollowed), name, view);
   // A further replica that spreads follows nothing but a pin of its own slot number.
   const byVolumes = boundBy(followed, name, model).filter(([pin]) => !spreads || pin?.slot === task.slot);
   const bound = byVolumes.length > 0 ? byVolumes : followedDirectory(task, service, own, view);
@@ -150,7 +161,7 @@ export function bindingOf(task: Task, service: Service, pins: readonly VolumePin
   // Another service's template would expand differently for this task.
   const more = new Map(indirect.map(({ source, mount }) => [source, { ...mount, source }]));
   const group = withMounts(task, [...mounts, ...more.values()], sharing);
-  const joined = pinsOn(indirect).filter(isFollowed);
+  const joined = withoutOldCopies(pinsOn(indirect).filter(isFollowed), name, view);
   return {
     model: group,
     bound: joined.length > 0 ? [joined] : [],
