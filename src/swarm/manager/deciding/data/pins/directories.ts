@@ -10,7 +10,7 @@ import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isBindPath, type TaskStorage, writtenStorage } from "../../../../volumes/storage.ts";
 import { hasStarted, isDesiredRunning } from "../../../common/tasks.ts";
-import { imageServer, mountOfPin, onlyShares, reportedServer } from "../writers/servers.ts";
+import { holdsDatabase, imageServer, mountOfPin, onlyShares, reportedServer } from "../writers/servers.ts";
 import { type MountUse, rivalsOn } from "../writers/waits.ts";
 import {
   canBePinned,
@@ -53,8 +53,7 @@ export function candidateDirectories(service: Service): string[] {
 /** The pins of other services that have a database in the directory, on the nodes that the task may use. */
 export function databasePins(use: MountUse, view: Reader): VolumePin[] {
   const others = pinRecordOf(use.storage.source, view).pins.filter(
-    (pin) =>
-      pin.serviceName !== nameOf(use.service) && pin.mounts.some(({ isWriter, server }) => isWriter || server !== ""),
+    (pin) => pin.serviceName !== nameOf(use.service) && pin.mounts.some(holdsDatabase),
   );
   return others.filter(
     (pin) => !excludesNode(use.task, pin, view) && rivalsOn(pin.nodeId, use, view).some((rival) => rival.pin === pin),

@@ -13,6 +13,7 @@ import { groupMembers, groupVolumes } from "../pins/groups.ts";
 import { allowsMultipleWriters, coveredStorage, looseDirectories, modelTask } from "../pins/pinned.ts";
 import { boundBy, excludesNode, sharesVolumesWithReplicas } from "../pins/pins.ts";
 import { databaseMounts, separatesReplicas } from "../writers/replicas.ts";
+import { holdsDatabase } from "../writers/servers.ts";
 import { writingVersion } from "../writers/waits.ts";
 
 export interface Binding {
@@ -65,7 +66,7 @@ function replicasShareNode(
 
 /** Where another service writes to a source, a copy that nothing uses is an old one. A database yields only to a database. */
 function withoutOldCopies(pins: readonly VolumePin[], name: string, view: Reader): VolumePin[] {
-  const hasDatabase = ({ mounts }: VolumePin) => mounts.some(({ server, isWriter }) => isWriter || server !== "");
+  const hasDatabase = ({ mounts }: VolumePin) => mounts.some(holdsDatabase);
   const live = pins.filter(
     (pin) => pin.serviceName !== name && !pin.provisional && pin.mounts.some((it) => writingVersion(pin, it, view)),
   );

@@ -41,6 +41,9 @@ export function describesMount(mount: PinnedMount, storage: TaskStorage): boolea
   return mount.target === target && mount.subpath === subpath;
 }
 
+/** Whether the mount has a database's writer, or has had its server. */
+export const holdsDatabase = ({ isWriter, server }: PinnedMount): boolean => isWriter || server !== "";
+
 export const slotPin = ({ slot }: Task, service: Service, source: string, view: Reader): VolumePin | undefined =>
   pinRecordOf(source, view).pins.find((pin) => pin.serviceName === nameOf(service) && pin.slot === slot);
 

@@ -31,6 +31,7 @@ import { pinRecordOf } from "../pins/records.ts";
 import {
   commandServer,
   describesMount,
+  holdsDatabase,
   imageServer,
   mountOfPin,
   onlyShares,
@@ -125,7 +126,7 @@ export function rivalsOn(nodeId: string, use: MountUse, view: Reader): Rival[] {
     .filter((pin) => pin.serviceName !== nameOf(service) || pin.slot !== task.slot)
     .flatMap((pin) =>
       pin.mounts
-        .filter(({ isWriter, server }) => isWriter || server !== "" || declaresDatabase(service))
+        .filter((mount) => holdsDatabase(mount) || declaresDatabase(service))
         .map((mount) => ({ name: pin.serviceName, pin, mount, version: writingVersion(pin, mount, view) })),
     );
   const all = [...pinned, ...unpinnedRivals(use, nodeId, pins, view)];
