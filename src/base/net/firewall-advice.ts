@@ -1,4 +1,4 @@
-/** Tells from a host's chains which firewalls it has, and writes the commands that open ports in them. Pure. */
+/** Detects a host's firewalls from its chains, and writes the commands that open ports in them. Pure. */
 import { canonicalIp } from "./address.ts";
 
 /** A chain of nftables, or of iptables in either variant, whose table is `filter` in the family `ip` or `ip6`. */

@@ -24,7 +24,7 @@ import { findServers, type ServerProcess } from "./server-processes.ts";
 
 /**
  * A server that shows no mount as its own may only be starting. It gets this long before all of several named mounts
- * count as its files, because that is stored for good, and one of them may be a directory for backups that others share.
+ * count as its files, because that is stored permanently, and one of them may be a directory for backups that others share.
  */
 const OPEN_FILES_MS = 10_000;
 const SLOW_OPEN_FILES_MS = 60_000;

@@ -43,7 +43,7 @@ function openPrivateNull(dir: string): number {
 }
 
 /**
- * Makes `link` lead to a null device that nobody can change, until the result is disposed of. The runtimes' wrappers open
+ * Makes `link` lead to a null device that no process can change, until the result is disposed of. The runtimes' wrappers open
  * it. A daemon in a user namespace can create no device, but its containers cannot change the host's either.
  */
 export function offerNullDevice(link: string, log: Logger): Disposable {

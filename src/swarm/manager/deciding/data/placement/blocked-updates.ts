@@ -73,6 +73,6 @@ export function blockedUpdateWait(
   };
   const next = { ...modelTask(service), slot: task.slot };
   const wait = waitOf(next) ?? directoryWait(task, next, service, pins(), view) ?? separationWait(next, service, view);
-  // A slot that was released for this update has no data with which its version could go on.
+  // A slot that was released for this update has no data with which its version could keep running.
   return wait && !waitOf(task) && !isReleasedForUpdate(task, pinInputs(service, view)) ? wait : undefined;
 }

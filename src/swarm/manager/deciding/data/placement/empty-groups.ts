@@ -1,5 +1,5 @@
 /**
- * A volume that never had files binds nobody. If a service joins groups on different nodes, those whose volumes are all
+ * A volume that never had files binds no service. If a service joins groups on different nodes, those whose volumes are all
  * empty follow the other. Their pins are marked and their tasks stopped; then their node is asked again, and the pins end.
  */
 import { create } from "@bufbuild/protobuf";
