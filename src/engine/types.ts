@@ -398,7 +398,7 @@ export interface ContainerMount {
   readonly kind: "volume" | "bind" | "special" | "held";
   /** The volume has options or another driver. */
   readonly hasOptions?: boolean;
-  /** It binds a writable directory on a disk of this host: no network, cluster, FUSE or memory file system. */
+  /** It binds a writable directory, or is a writable volume with a device, on a disk of this host: no network, cluster, FUSE or memory file system. */
   readonly isLocal?: boolean;
 }
 

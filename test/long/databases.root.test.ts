@@ -1,6 +1,7 @@
 /**
- * PostgreSQL, MariaDB and Redis, each in a named volume, in a bind mount and in its image's VOLUME, with no label. They are
- * scaled, crashed, renamed, drained and pruned, and lose no acknowledged row. Their images have names that say nothing.
+ * PostgreSQL, MariaDB and Redis, each in a named volume, in a bind mount, in a volume with `o=bind` and in its image's
+ * VOLUME, with no label. They are scaled, crashed, renamed, drained and pruned, and lose no acknowledged row. Their images have
+ * names that say nothing.
  */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
@@ -62,7 +63,7 @@ const containerOf = (service: string) => lab.ok(HOME, "ps", "-q", "-f", `name=^$
 before(async () => {
   const disks = cleanup.use(new DisposableStack());
   lab = cleanup.use(await TestLab.up("dbs", "10.46.141.0/24", { hosts: 2, images: [] }));
-  srv = disks.use(await ownDirectories(lab, keys)).path;
+  srv = disks.use(await ownDirectories(lab, [...keys, ...keys.map((key) => `${key}-device`)])).path;
   for (const host of ["manager", HOME]) {
     for (const archive of archives) await lab.ok(host, "load", "-q", "-i", archive);
     for (const [index, key] of keys.entries()) {
@@ -78,9 +79,10 @@ after(() => cleanup.disposeAsync());
 for (const [stack, reason] of [
   ["named", "named volume"],
   ["bind", "local directory"],
+  ["device", "named volume"],
   ["image", "database's VOLUME"],
 ] as const) {
-  describe(`in a ${reason}`, () => {
+  describe(stack === "device" ? "in a volume with o=bind" : `in a ${reason}`, () => {
     /** Without a mount, Redis is a cache. */
     const kept = keys.filter((key) => stack !== "image" || key !== "redis");
     const each = (work: (key: Key) => Promise<unknown>) => Promise.all(kept.map(work));
@@ -95,12 +97,16 @@ for (const [stack, reason] of [
           image: `acme/${isRenamed ? "other" : "store"}${index}`,
           command: options[Number(isRenamed)],
           environment: { POSTGRES_PASSWORD: "secret" },
-          volumes: { named: [`${key}:${path}`], bind: [`${srv}/${key}:${path}`], image: [] }[stack],
+          volumes: stack === "image" ? [] : [stack === "bind" ? `${srv}/${key}:${path}` : `${key}:${path}`],
           deploy: { restart_policy: { delay: "1s" } },
         };
         return [`${key}${isRenamed ? "2" : ""}`, service];
       });
-      return { services: Object.fromEntries(services), volumes: { pg: {}, maria: {}, redis: {} } };
+      const volumes = keys.map((key) => {
+        const options = { type: "none", o: "bind", device: `${srv}/${key}-device` };
+        return [key, stack === "device" ? { driver_opts: options } : {}];
+      });
+      return { services: Object.fromEntries(services), volumes: Object.fromEntries(volumes) };
     }
 
     /** Writes one more row, and finds all earlier ones. */

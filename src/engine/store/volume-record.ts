@@ -88,6 +88,9 @@ export const driverOf = (volume: Volume | undefined): string => volume?.plugin?.
 export const hasOptionsOrPlugin = (volume: Volume | undefined): boolean =>
   volume !== undefined && (volume.plugin !== undefined || Object.keys(volume.options).length > 0);
 
+/** Whether a volume's options make it a bind mount of its device. */
+export const isBindVolume = (options: Volume["options"]): boolean => /\br?bind\b/.test(options.o ?? "");
+
 /** Reads the volume in `dir`. Returns undefined if the path is not a volume. */
 export function readVolume(dir: string, name: string): Volume | undefined {
   const path = join(dir, "_data");

@@ -17,7 +17,7 @@ import { bindSource, movedSource } from "../containers/files/docker-root.ts";
 import { exceptMountPoints } from "../containers/files/mount-point-files.ts";
 import type { EngineContext } from "../context.ts";
 import { hasFile } from "../files/find-file.ts";
-import { hasOptionsOrPlugin, type Volume } from "../store/volume-record.ts";
+import { hasOptionsOrPlugin, isBindVolume, type Volume } from "../store/volume-record.ts";
 import type { DirectoryContents, DirectoryDisk, DirectoryState } from "./directory-records.ts";
 import { listSubmounts, type Submount } from "./submounts.ts";
 
@@ -46,7 +46,7 @@ async function locateVolume({ paths }: Host, volume: Volume | undefined, declare
   const device = volume?.options.device ?? declaredDevice;
   if (!/^\/(?!\/)/.test(device)) return undefined;
   // While another container keeps the volume mounted, a disk that is mounted later does not appear in it.
-  if (volume && /\br?bind\b/.test(volume.options.o ?? "") && isMounted(volume.path)) return volume.path;
+  if (volume && isBindVolume(volume.options) && isMounted(volume.path)) return volume.path;
   await awaitNetworkFs([device]);
   return movedSource(paths, device) ?? device;
 }

@@ -174,6 +174,8 @@ export class SimMachine {
         throw invalid(`invalid mount config for type "bind": bind source path does not exist: ${Source}`);
       }
       if (Type === "bind") return { ...mount, kind: Source.endsWith(".sock") ? "socket" : "bind" };
+      const { o, device } = VolumeOptions?.DriverConfig?.Options ?? {};
+      if (o === "bind" && device) return { ...mount, source: device, kind: "bind" };
       if (VolumeOptions?.DriverConfig?.Name === PLUGIN) {
         if (!hasPlugin(this.name)) throw notFound(`plugin "${PLUGIN}" not found`);
         return { ...mount, kind: "plugin" };

@@ -20,6 +20,10 @@ export type ServiceName = (typeof serviceNames)[number];
 const volume = (Source: string, more = {}) => ({ Type: "volume", Source, ...more });
 const bind = (Source: string, more = {}) => ({ Type: "bind", Source, ...more });
 const nfs = { DriverConfig: { Name: "local", Options: { type: "nfs", o: "addr=nas", device: ":/data" } } };
+const deviceVolume = (name: string, device: string) =>
+  volume(`${name}_device`, {
+    VolumeOptions: { DriverConfig: { Name: "local", Options: { type: "none", o: "bind", device } } },
+  });
 
 const hostPath = bind(special.path, { Target: "/host", ReadOnly: true });
 
@@ -129,6 +133,8 @@ export interface Definition extends Rollout {
   /** It ignores SIGTERM, and has this many seconds of grace. */
   readonly grace?: number;
   readonly mount?: keyof typeof mounts;
+  /** Its bind mount is declared as a volume with `o=bind`. */
+  readonly asDevice?: boolean;
   /** It runs a database server on that mount, from the server's usual image or from one of another name. */
   readonly database?: "usual image" | "own image";
   readonly secondMount?: "static files" | "read-only static files";
@@ -185,8 +191,10 @@ export const isGlobal = ({ mode }: Definition): boolean => mode === "global" || 
 export const isComposed = ({ fromCompose, stay }: Definition): boolean => fromCompose ?? stay === true;
 
 /** The mounts of the service's spec, without their targets. */
-export const mountsOf = (name: ServiceName, { mount, secondMount, formerly = name }: Definition) =>
-  [mount, secondMount].flatMap((kind) => (kind && mounts[kind](formerly)) ?? []) as { Source?: string }[];
+export const mountsOf = (name: ServiceName, { mount, secondMount, asDevice, formerly = name }: Definition) =>
+  [mount, secondMount]
+    .flatMap((kind) => (kind && mounts[kind](formerly)) ?? [])
+    .map((it) => (asDevice && "Source" in it ? deviceVolume(formerly, it.Source) : it)) as { Source?: string }[];
 
 const plainVolumes: Definition["mount"][] = ["volume", "volume per slot", "shared volume", "static files"];
 

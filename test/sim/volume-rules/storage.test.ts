@@ -8,6 +8,7 @@ const files = { mount: "local directory" } as const;
 const server = { database: "own image" } as const;
 const databases: Record<string, Definition> = {
   "a bind mount": { ...files, ...server },
+  "a volume with o=bind": { ...files, ...server, asDevice: true },
   "its image's volume": { mount: "image's volume", ...server },
   "a volume without a name": { mount: "anonymous volume", ...server },
 };
@@ -50,6 +51,15 @@ for (const [where, a] of Object.entries(databases)) {
       assert.notEqual(world.homeOf("a"), host);
     },
   );
+}
+
+for (const [why, a] of Object.entries({
+  "holds no database": files,
+  "is on a network file system": { mount: "directory", ...server },
+} as const)) {
+  script(`a volume with o=bind is not pinned if it ${why}`, { a: { ...a, asDevice: true } }, async (world) => {
+    assert.deepEqual([world.nodesOf("a").length, world.cluster.pins], [1, []]);
+  });
 }
 
 script(

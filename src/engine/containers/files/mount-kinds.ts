@@ -2,7 +2,7 @@
 import { stat, statfs } from "node:fs/promises";
 import { awaitNetworkFs } from "../../../kernel/mounts/network-fs.ts";
 import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
-import { hasOptionsOrPlugin } from "../../store/volume-record.ts";
+import { hasOptionsOrPlugin, isBindVolume, type Volume } from "../../store/volume-record.ts";
 import type { VolumeStore } from "../../store/volumes.ts";
 import type { ContainerMount } from "../../types.ts";
 import { heldPathsOf } from "./image-volumes.ts";
@@ -13,12 +13,34 @@ const localTypes = new Set([
   0x4d44, 0x2011bab0, 0x7366746e, 0x794c7630,
 ]);
 
+/** The same file systems, as the option `type` of a volume names them. */
+const localTypeNames = /^(ext[234]|xfs|btrfs|zfs|f2fs|bcachefs|jfs|reiserfs|nilfs2|ubifs|vfat|exfat|ntfs3?|overlay)$/;
+
+async function isOnLocalFileSystem(path: string): Promise<boolean> {
+  const fileSystem = await statfs(path).catch(() => undefined);
+  return fileSystem !== undefined && localTypes.has(fileSystem.type);
+}
+
+/** The volume's own path says nothing, because its device is mounted there only while a container uses it. */
+async function hasLocalDevice({ plugin, options }: Volume): Promise<boolean> {
+  const { type = "", device = "" } = options;
+  if (plugin) return false;
+  if (!isBindVolume(options)) return localTypeNames.test(type);
+  await awaitNetworkFs([device]);
+  return await isOnLocalFileSystem(device);
+}
+
+async function classifyVolume({ target, rw }: MountPoint, volume: Volume | undefined): Promise<ContainerMount> {
+  const isLocal = rw && volume !== undefined && (await hasLocalDevice(volume));
+  return { target, kind: "volume", hasOptions: hasOptionsOrPlugin(volume), ...(isLocal && { isLocal }) };
+}
+
 /** A source that cannot be examined counts as an ordinary bind mount. */
 async function classifyBind({ source, target, rw }: MountPoint): Promise<ContainerMount> {
   const file = await stat(source).catch(() => undefined);
   if (file && (file.isSocket() || file.isFIFO() || file.isCharacterDevice())) return { target, kind: "special" };
-  const fileSystem = rw && file?.isDirectory() ? await statfs(source).catch(() => undefined) : undefined;
-  return { target, kind: "bind", ...(fileSystem && localTypes.has(fileSystem.type) && { isLocal: true }) };
+  const isLocal = rw && file?.isDirectory() && (await isOnLocalFileSystem(source));
+  return { target, kind: "bind", ...(isLocal && { isLocal }) };
 }
 
 export async function classifyMounts(store: VolumeStore, record: ContainerRecord): Promise<ContainerMount[]> {
@@ -27,13 +49,7 @@ export async function classifyMounts(store: VolumeStore, record: ContainerRecord
   const volumes = mounts.filter(({ type }) => type === "volume");
   await awaitNetworkFs(binds.map(({ source }) => source));
   return [
-    ...volumes.map(
-      ({ target, name }): ContainerMount => ({
-        target,
-        kind: "volume",
-        hasOptions: hasOptionsOrPlugin(store.find(name)),
-      }),
-    ),
+    ...(await Promise.all(volumes.map((mount) => classifyVolume(mount, store.find(mount.name))))),
     ...heldPathsOf(record).map(({ path }): ContainerMount => ({ target: path, kind: "held" })),
     ...(await Promise.all(binds.map(classifyBind))),
   ];

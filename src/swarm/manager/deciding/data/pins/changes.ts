@@ -12,7 +12,7 @@ import { isHeldPin } from "../moves/access-site.ts";
 import { becomePredecessor } from "../placement/predecessor.ts";
 import { reviewHeldTasks } from "../writers/checks.ts";
 import { recordMounts } from "../writers/mounts.ts";
-import { recordLocalDirectories, settleDirectories, withDirectories, writtenDirectories } from "./directories.ts";
+import { recordLocalDirectories, settleDirectories, withDirectories } from "./directories.ts";
 import { changedReaders } from "./groups.ts";
 import { recordHostnames } from "./host-names.ts";
 import { gainsPin, storeWithPins } from "./in-place.ts";
@@ -29,6 +29,7 @@ import {
   stays,
   staysByDefault,
   staysByRequest,
+  writtenDirectories,
 } from "./pinned.ts";
 import { confirmsPins, MAX_LEFTOVER_PINS, pinnedSources, pinsOfName, placeOfPin, placeOfTask } from "./pins.ts";
 import { allPins, hasPinRecords, pinRecordOf, writePins } from "./records.ts";
@@ -78,7 +79,10 @@ function recordData(tx: Transaction, taskId: string, wall: number): void {
   const { task, service } = stored() ?? first;
   recordLocalDirectories(tx, task, service);
   recordMounts(tx, task, service);
-  if (writtenDirectories(task).length === 0 || (replicasOf(service) > 1 && service.localDirectories.length === 0))
+  if (
+    writtenDirectories(task, service).length === 0 ||
+    (replicasOf(service) > 1 && service.localDirectories.length === 0)
+  )
     return;
   const after = withDirectories(service, tx);
   if (after !== service) tx.update("service", after);

@@ -1,6 +1,7 @@
 /**
  * The default pin of bind mounts. It covers a directory of a service with one replica, once a node has reported a local file
  * system there. If the directory holds a database, the pin outlasts a scaling, and another service on it follows.
+ * A volume with options, such as `o=bind`, is pinned in the same way, but only if it holds a database.
  */
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -8,7 +9,7 @@ import { sameList } from "../../../../../base/collections/list.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
-import { isBindPath, type TaskStorage, writtenStorage } from "../../../../volumes/storage.ts";
+import { isBindPath, type TaskStorage } from "../../../../volumes/storage.ts";
 import { hasStarted, isDesiredRunning } from "../../../common/tasks.ts";
 import { holdsDatabase, imageServer, mountOfPin, onlyShares, reportedServer } from "../writers/servers.ts";
 import { type MountUse, rivalsOn } from "../writers/waits.ts";
@@ -21,15 +22,13 @@ import {
   modelTask,
   replicasOf,
   staysByRequest,
+  writtenDirectories,
 } from "./pinned.ts";
 import { excludesNode, hasEverStarted, pinsOfName, withPins } from "./pins.ts";
 import { allPins, knowsDatabases, pinRecordOf, writePinRecord, writePins } from "./records.ts";
 
 /** Every host has its own, and services mount them for its settings and logs. */
 export const hostDirectories = /^\/(etc|var\/log)(\/|$)/;
-
-export const writtenDirectories = (task: Task): TaskStorage[] =>
-  writtenStorage(task).filter(({ source }) => isBindPath(source));
 
 const isReportedLocal = ({ status }: Task, { mount }: TaskStorage): boolean =>
   status?.mounts?.localDirectories.includes(mount.source) === true;
@@ -42,12 +41,16 @@ const hasDefaults = (service: Service): boolean =>
 
 const pinsByDefault = (service: Service, view: Reader): boolean => hasDefaults(service) && knowsDatabases(view);
 
-/** The bind mounts that will be pinned if they turn out to be local directories. */
+const isPinnedWithoutDatabase = (source: string): boolean => isBindPath(source) && !hostDirectories.test(source);
+
+/** The mounts that will be pinned if they turn out to be local directories. */
 export function candidateDirectories(service: Service): string[] {
   const task = modelTask(service);
   const paths =
-    hasDefaults(service) && replicasOf(service) <= 1 ? writtenDirectories(task).map(({ source }) => source) : [];
-  return paths.filter((path) => imageServer(task) !== "" || !hostDirectories.test(path));
+    hasDefaults(service) && replicasOf(service) <= 1
+      ? writtenDirectories(task, service).map(({ source }) => source)
+      : [];
+  return paths.filter((path) => imageServer(task) !== "" || isPinnedWithoutDatabase(path));
 }
 
 /** The pins of other services that have a database in the directory, on the nodes that the task may use. */
@@ -81,12 +84,12 @@ function coverageOf(use: MountUse, sole: Task | undefined, view: Reader): "datab
   const server =
     reportedServer(task, storage) ?? (mounts.some((mount) => onlyShares(mount, task)) ? "" : imageServer(task));
   if (server !== "" || declaresDatabase(service) || mounts.some((mount) => mount.server !== "")) return "database";
-  return replicasOf(service) > 1 || hostDirectories.test(storage.source) ? undefined : "files";
+  return replicasOf(service) <= 1 && isPinnedWithoutDatabase(storage.source) ? "files" : undefined;
 }
 
 /** The service with its lists of directories up to date; the same object if they are. */
 export function withDirectories(service: Service, view: Reader): Service {
-  const hasAny = service.localDirectories.length + writtenDirectories(modelTask(service)).length > 0;
+  const hasAny = service.localDirectories.length + writtenDirectories(modelTask(service), service).length > 0;
   if (!hasAny || !pinsByDefault(service, view)) return service;
   const sole = soleTask(service, view);
   // A task of an earlier version still needs the directories that the spec has dropped.
@@ -94,7 +97,7 @@ export function withDirectories(service: Service, view: Reader): Service {
   const local = new Set<string>();
   const databases = new Set<string>();
   for (const task of new Set([sole ?? [], modelTask(service), earlier].flat())) {
-    for (const storage of writtenDirectories(task)) {
+    for (const storage of writtenDirectories(task, service)) {
       const key = directoryKey(storage);
       const coverage = local.has(key) ? undefined : coverageOf({ task, service, storage }, sole, view);
       if (coverage) local.add(key);
@@ -110,7 +113,7 @@ export function withDirectories(service: Service, view: Reader): Service {
 
 /** Notes in the slot's pins which directories are local. A status without `database` may be that of an older node. */
 export function recordLocalDirectories(tx: Transaction, task: Task, service: Service): void {
-  for (const storage of isDesiredRunning(task) ? writtenDirectories(task) : []) {
+  for (const storage of isDesiredRunning(task) ? writtenDirectories(task, service) : []) {
     const record = pinRecordOf(storage.source, tx);
     const pin = record.pins.find(
       (it) => it.serviceName === nameOf(service) && it.slot === task.slot && it.nodeId === task.nodeId,
@@ -132,7 +135,7 @@ export function settleDirectories(tx: Transaction, service: Service): Task | und
   if (!pinsByDefault(service, tx)) return undefined;
   const own = pinsOfName(nameOf(service), tx);
   if (replicasOf(service) > 1) {
-    const dropped = writtenDirectories(modelTask(service)).flatMap((it) =>
+    const dropped = writtenDirectories(modelTask(service), service).flatMap((it) =>
       service.localDirectories.includes(directoryKey(it)) ? [] : it.source,
     );
     const ended = own.filter(({ source, isLocal }) => isLocal && dropped.includes(source));

@@ -17,6 +17,7 @@ import {
   nodeStorageOf,
   pinnableStorageOf,
   type TaskStorage,
+  writtenStorage,
 } from "../../../../volumes/storage.ts";
 import { isGlobal } from "../../../common/tasks.ts";
 
@@ -62,25 +63,29 @@ export const isPinTurnedOff = (service: Service): boolean =>
   service.unpinned || (!service.pinned && service.spec?.annotations?.labels["skein.placement.stay"] === "false");
 
 /** The spec of an external volume says nothing about its options, so the service records what nodes have reported. */
+const hasOptions = ({ mount }: TaskStorage, service: Service): boolean =>
+  Object.keys(mount.volumeOptions?.driverConfig?.options ?? {}).length > 0 ||
+  service.volumesWithOptions.includes(mount.source);
+
 export const plainVolumes = (task: Task, service: Service): TaskStorage[] =>
-  pinnableStorageOf(task).filter(
-    ({ isLocalVolume, mount }) =>
-      isLocalVolume &&
-      Object.keys(mount.volumeOptions?.driverConfig?.options ?? {}).length === 0 &&
-      !service.volumesWithOptions.includes(mount.source),
+  pinnableStorageOf(task).filter((storage) => storage.isLocalVolume && !hasOptions(storage, service));
+
+/** The bind mounts and the volumes with options that the task writes. Only its node knows whether they are local. */
+export const writtenDirectories = (task: Task, service: Service): TaskStorage[] =>
+  writtenStorage(task).filter(
+    (storage) => isBindPath(storage.source) || (storage.isLocalVolume && hasOptions(storage, service)),
   );
 
 export const writesPlainVolume = (task: Task, service: Service): boolean =>
   plainVolumes(task, service).some(({ writable }) => writable);
 
-/** A bind mount's entry in the service's lists of directories. */
-export const directoryKey = ({ mount }: TaskStorage): string => posix.resolve("/", mount.source);
+/** A mount's entry in the service's lists of directories. */
+export const directoryKey = ({ mount, source }: TaskStorage): string =>
+  isBindPath(source) ? posix.resolve("/", mount.source) : mount.source;
 
 const localDirectories = (task: Task, service: Service): TaskStorage[] =>
   service.localDirectories.length > 0
-    ? pinnableStorageOf(task).filter(
-        (storage) => isBindPath(storage.source) && service.localDirectories.includes(directoryKey(storage)),
-      )
+    ? writtenDirectories(task, service).filter((storage) => service.localDirectories.includes(directoryKey(storage)))
     : [];
 
 /** The models of the slots that keep an anonymous volume. */
