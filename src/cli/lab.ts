@@ -1,8 +1,7 @@
 /** Defines the subcommands and options of `skein lab`. They are implemented in `lab-actions.ts`. */
 import { Command, Option } from "commander";
 import { mirrorOption, parseCount } from "./args.ts";
-
-const collect = (value: string, before: string[]) => [...before, value];
+import { collectValues } from "./repeated-option.ts";
 
 /** The lab needs Linux, so it is loaded on demand. */
 const load = () => import("./lab-actions.ts");
@@ -29,7 +28,7 @@ export function labCommand(): Command {
     .option(
       "--engine <which>",
       "run Docker Engine on all hosts (dockerd) or on one (HOST=dockerd); may be repeated",
-      collect,
+      collectValues,
       [],
     )
     .option(...mirrorOption)

@@ -1,6 +1,7 @@
 /** Runs the steps of `skein takeover` in a terminal: it asks for confirmation, and prints progress and reports. */
 import { invalid, SkeinError } from "../base/errors.ts";
 import { back, check, finish, prepare, run, type TakeoverUser, units } from "../takeover/commands.ts";
+import { findingId } from "../takeover/consent.ts";
 import type { TakeoverReport } from "../takeover/preflight.ts";
 import { confirmChange } from "./confirm.ts";
 import { reportError } from "./errors.ts";
@@ -16,6 +17,7 @@ export interface TakeoverOptions {
   readonly json?: boolean;
   readonly yes?: boolean;
   readonly accept?: boolean;
+  readonly acceptFinding?: readonly string[];
   readonly remove?: boolean;
 }
 
@@ -38,10 +40,11 @@ function reportText(report: TakeoverReport): string {
     ["Restarted once", restarts.containers.join(", ") || "no container"],
     ["Replaced tasks", restarts.tasks.join(", ")],
   ]);
-  const listed = findings.map(
-    ({ verdict, object, problem, remedy }) =>
-      `${verdict.padEnd(7)}  ${object}: ${problem}\n         Remedy: ${remedy}\n`,
-  );
+  const listed = findings.map((finding) => {
+    const { verdict, object, problem, remedy } = finding;
+    const consent = verdict === "confirm" ? `         To accept it: --accept-finding ${findingId(finding)}\n` : "";
+    return `${verdict.padEnd(7)}  ${object}: ${problem}\n         Remedy: ${remedy}\n${consent}`;
+  });
   return `${summary}\n${listed.join("")}${findings.some(({ verdict }) => verdict !== "warn") ? "" : "No obstacles.\n"}`;
 }
 
@@ -75,8 +78,8 @@ export async function act(verb: TakeoverVerb, skeindFlags: readonly string[], op
   try {
     const socket = /^(?:unix:\/\/)?(\/.+)$/.exec(options.host)?.[1];
     if (socket === undefined) throw invalid(`--host ${options.host}: expected this host's own socket, as unix:///PATH`);
-    const { accept = false, remove = false } = options;
-    const request = { socket, skeindFlags, accept, remove, user: terminal(options) };
+    const { accept, acceptFinding = [], remove = false } = options;
+    const request = { socket, skeindFlags, accept: accept || acceptFinding, remove, user: terminal(options) };
     if (verb !== "check") {
       // A dropped SSH session must not end a conversion.
       process.on("SIGHUP", () => {});
@@ -84,7 +87,8 @@ export async function act(verb: TakeoverVerb, skeindFlags: readonly string[], op
       return await { prepare, run, back, finish, units }[verb](request);
     }
     const report = await check(request);
-    writeStdout(options.json ? `${JSON.stringify(report, null, 2)}\n` : reportText(report));
+    const findings = report.findings.map((finding) => ({ id: findingId(finding), ...finding }));
+    writeStdout(options.json ? `${JSON.stringify({ ...report, findings }, null, 2)}\n` : reportText(report));
     if (report.findings.some(({ verdict }) => verdict !== "warn")) process.exitCode = 1;
   } catch (error) {
     reportError(error);

@@ -3,6 +3,7 @@
  * most of the engine, so it has its own bundle.
  */
 import { Command } from "commander";
+import { collectValues } from "./repeated-option.ts";
 import type { TakeoverOptions, TakeoverVerb } from "./takeover-actions.ts";
 
 export function takeoverCommand(): Command {
@@ -30,7 +31,8 @@ export function takeoverCommand(): Command {
   ]) {
     converting
       .option("-y, --yes", "do not ask for confirmation")
-      .option("--accept", "proceed despite the findings that are marked confirm");
+      .option("--accept", "proceed despite all findings that are marked confirm")
+      .option("--accept-finding <id>", "proceed despite this one of them; can be repeated", collectValues);
   }
   add("finish", "list and remove Docker's files that the takeover has made obsolete").option(
     "-y, --yes",

@@ -42,6 +42,7 @@ import type { TakeoverOutput } from "./output.ts";
 import { checkReturn, checkTakeover, type TakeoverPreflight, type TakeoverReport } from "./preflight.ts";
 import { dockerSetting, dockerSettings } from "./settings.ts";
 import { convert, type TakeoverContext, undoConversion } from "./steps.ts";
+import { type AcceptedFindings, requireConsent } from "./consent.ts";
 import { swarmTakeover } from "./swarm/index.ts";
 import { archiveJournal, toDocker } from "./to-docker.ts";
 import { toSkein } from "./to-skein.ts";
@@ -58,8 +59,7 @@ export interface TakeoverRequest {
   /** The path of Docker's socket. */
   readonly socket: string;
   readonly skeindFlags: readonly string[];
-  /** Set by `--accept`: the user accepts the findings whose verdict is `confirm`. */
-  readonly accept: boolean;
+  readonly accept: AcceptedFindings;
   /** Set by `skein takeover units --remove`, after which Skein stops providing docker.service. */
   readonly remove?: boolean;
   readonly user: TakeoverUser;
@@ -156,13 +156,9 @@ async function agree(
   request: TakeoverRequest,
 ): Promise<Conversion> {
   request.user.show(report);
-  const has = (verdict: string) => report.findings.some((finding) => finding.verdict === verdict);
-  if (has("refuse")) throw forbidden(`this host cannot be converted; ${report.from} is unchanged`);
-  if (has("confirm") && !request.accept) {
-    throw new SkeinError("forbidden", `some findings need your consent; ${report.from} is unchanged`, {
-      hint: "resolve them, or repeat the command with --accept",
-    });
-  }
+  if (report.findings.some(({ verdict }) => verdict === "refuse"))
+    throw forbidden(`this host cannot be converted; ${report.from} is unchanged`);
+  requireConsent(report.findings, request.accept, report.from);
   await request.user.confirm(`Containers on this host restart once. Replace ${report.from} with ${report.to}?`);
   return {
     stamp: new Date().toISOString().replace(/[-:]/g, ""),

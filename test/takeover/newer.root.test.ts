@@ -84,11 +84,17 @@ for (const variant of dockerVariants.slice(1).toReversed()) {
     test("an ordinary host needs no consent, and an unknown setting does", async () => {
       assert.match((await takeover(lab, "host", "check", { skeind })).stdout, /No obstacles/);
       const settings = readFileSync(path("engine.json"), "utf8");
-      writeFileSync(path("engine.json"), JSON.stringify({ ...JSON.parse(settings), "of-docker-30": true }));
+      writeFileSync(
+        path("engine.json"),
+        JSON.stringify({ ...JSON.parse(settings), "of-docker-30": true, "of-docker-31": 1 }),
+      );
       const { code, stdout } = await takeover(lab, "host", "run", { skeind });
       assert.equal(code, 1);
       assert.match(stdout, /^confirm +settings: Skein does not know of-docker-30/m);
-      await convert(lab, "host", "run", { skeind, flags: ["--accept"] });
+      const flags = [...stdout.matchAll(/To accept it: (\S+) (\w+)/g)].flatMap((match) => match.slice(1));
+      const partly = await takeover(lab, "host", "run", { skeind, flags: flags.slice(0, 2) });
+      assert.match(partly.stderr, new RegExp(`need your consent \\(${flags[3]}\\)`));
+      await convert(lab, "host", "run", { skeind, flags });
       writeFileSync(path("engine.json"), settings);
     });
 

@@ -6,8 +6,7 @@ import { contextOption, type EngineFlags, engineOf, hostOption } from "../engine
 import type { DownFlags } from "./down.ts";
 import type { LifecycleFlags } from "./lifecycle.ts";
 import type { RunFlags } from "./run-request.ts";
-
-const collect = (value: string, earlier: readonly string[] = []): string[] => [...earlier, value];
+import { collectValues } from "../repeated-option.ts";
 const hidden = (flags: string) => new Option(flags).hideHelp();
 
 function parseSeconds(text: string): number {
@@ -67,14 +66,18 @@ function runCommand(): Command {
     .option("--rm", "remove the one-off when it ends, instead of an hour later")
     .option("-d, --detach", "print the one-off's name, and leave it running")
     .option("-T, --no-TTY", "allocate no terminal (default: one if this command has one)")
-    .option("-e, --env <name=value>", "set a variable; may be repeated", collect)
+    .option("-e, --env <name=value>", "set a variable; may be repeated", collectValues)
     .option("-u, --user <user>", "run as this user")
     .option("-w, --workdir <path>", "the working directory")
     .option("--entrypoint <command>", "replace the entrypoint")
-    .option("-v, --volume <source:target>", "also mount a volume, or a path of this manager; may be repeated", collect)
-    .option("-l, --label <name=value>", "set a label of the container; may be repeated", collect)
-    .option("--cap-add <capability>", "add a capability; may be repeated", collect)
-    .option("--cap-drop <capability>", "drop a capability; may be repeated", collect)
+    .option(
+      "-v, --volume <source:target>",
+      "also mount a volume, or a path of this manager; may be repeated",
+      collectValues,
+    )
+    .option("-l, --label <name=value>", "set a label of the container; may be repeated", collectValues)
+    .option("--cap-add <capability>", "add a capability; may be repeated", collectValues)
+    .option("--cap-drop <capability>", "drop a capability; may be repeated", collectValues)
     .option("--name <name>", "the name of the one-off")
     .option("--no-deps", "do not start the services that it depends on")
     .option("-q, --quiet", "print no progress")
@@ -132,14 +135,14 @@ export function composeCommand(): Command {
   return withCommonOptions(new Command("compose"))
     .description("run a command in a deployed Compose project, or stop, start, restart or remove its services")
     .enablePositionalOptions()
-    .option("-f, --file <path>", "a Compose file; may be repeated", collect)
+    .option("-f, --file <path>", "a Compose file; may be repeated", collectValues)
     .option("-p, --project-name <name>", "the name of the project and its stack")
     .option(
       "--project-directory <path>",
       "the base of relative paths and of .env (default: the first file's directory)",
     )
-    .option("--profile <name>", "a profile to enable; may be repeated", collect)
-    .option("--env-file <path>", "a file of variables to use instead of .env; may be repeated", collect)
+    .option("--profile <name>", "a profile to enable; may be repeated", collectValues)
+    .option("--env-file <path>", "a file of variables to use instead of .env; may be repeated", collectValues)
     .addCommand(runCommand())
     .addCommand(lifecycleCommand("stop"))
     .addCommand(lifecycleCommand("start"))
