@@ -15,7 +15,7 @@ import { PackageProxy } from "../support/package-proxy.ts";
 const CLONE = "/home/anna/skein";
 const timeout = 60 * 60_000;
 const selection =
-  flags.with.case === "all" ? "" : " -- unit/kernel/oom unit/runtime/init-files source/shell tutorials/000";
+  flags.with.case === "all" ? "" : " -- unit/kernel/process/oom unit/runtime/init-files source/shell tutorials/000";
 
 const [setUpCommands = [], [rootShell = "", ...shellCommands] = []] = readFileSync(join(root, "README.md"), "utf8")
   .matchAll(/^```sh\n(.*?)\n```/gms)

@@ -71,8 +71,8 @@ function slotsOf(file: string): number {
 }
 
 /**
- * The files of a folder share a process: unit tests because loading the code under test takes longer than most of them, and
- * end-to-end tests because they share a lab.
+ * The files of a folder and its subfolders share a process: unit tests because loading the code under test takes longer than most
+ * of them, and end-to-end tests because they share a lab.
  */
 const processOf = (file: string): string =>
   ["unit", "e2e"].includes(folderOf(file)) && !hasTag(file, "isolated") ? file.split("/", 3).join("/") : file;

@@ -26,7 +26,7 @@ import { anonymousConnection } from "../../src/swarm/ca/transport.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
 import type { SwarmNode } from "../../src/swarm/types.ts";
 import { eventually } from "../support/wait.ts";
-import { FakeExecutor } from "../unit/swarm-agent/support.ts";
+import { FakeExecutor } from "../unit/swarm/agent/support.ts";
 import { freePort } from "./support/hostile.ts";
 
 const LONG_AGO = Date.now() - 120 * 86_400_000;

@@ -1,7 +1,7 @@
 /**
  * Hooks into the connection setup of grpc-js. This is the only use of a private interface of that library. Its public
  * interfaces give no access to a connection's socket, and call `checkServerIdentity` only for a chain that OpenSSL
- * accepts. `test/unit/base/connect-hook.test.ts` fails if the private interface changes.
+ * accepts. `test/unit/base/grpc/connect-hook.test.ts` fails if the private interface changes.
  */
 import type { Socket } from "node:net";
 import type { ChannelCredentials } from "@grpc/grpc-js";

@@ -37,7 +37,7 @@ import { writeRaftState } from "../../../src/takeover/swarm/docker/raft-writer.t
 import { readDockerNode } from "../../../src/takeover/swarm/import.ts";
 import { swarmTakeover } from "../../../src/takeover/swarm/index.ts";
 import type { TakeoverFinding } from "../../../src/takeover/swarm/types.ts";
-import { dataKey, scratchDir } from "../../unit/takeover/raft-files.ts";
+import { dataKey, scratchDir } from "../../unit/takeover/swarm/docker/raft-files.ts";
 import { withoutReleasePrograms } from "../../support/programs.ts";
 
 const SECRET = "the content of a secret";

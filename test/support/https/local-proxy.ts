@@ -13,7 +13,7 @@ import type { TestContext } from "node:test";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { proxyPorts } from "../../../src/swarm/https/haproxy.ts";
 import type { GivenOptions } from "../../../src/swarm/https/options.ts";
-import { httpsWorld, MINUTE_MS } from "../../unit/swarm-https/world.ts";
+import { httpsWorld, MINUTE_MS } from "../../unit/swarm/https/world.ts";
 import { despiteErrors, eventually } from "../wait.ts";
 import { haproxyCommand } from "./images.ts";
 

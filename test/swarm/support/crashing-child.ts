@@ -15,7 +15,7 @@ import { beforeDiskSteps } from "../../support/disk-steps.ts";
 import { flags } from "../../support/flags.ts";
 import { watchKeyWrites } from "../../support/key-writes.ts";
 import { DurableState } from "../../support/power-loss.ts";
-import { FakeExecutor } from "../../unit/swarm-agent/support.ts";
+import { FakeExecutor } from "../../unit/swarm/agent/support.ts";
 import { schemaPlugin } from "../../../src/swarm/specs/schema-version.ts";
 
 const [dir = "", addr = ""] = process.argv.slice(2);

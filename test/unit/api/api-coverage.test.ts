@@ -16,8 +16,8 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { execConfig } from "../../../src/engine/request-schemas.ts";
 import api from "../../support/engine-api-1.57.json" with { type: "json" };
 import { HANG_TIMEOUT_MS } from "../../support/wait.ts";
-import { FakeSwarm } from "../api-swarm/fake.ts";
-import { oneInterface } from "../api-swarm/server.ts";
+import { FakeSwarm } from "./swarm/fake.ts";
+import { oneInterface } from "./swarm/server.ts";
 import { request as createRequest, fakeBuilder, fakeBuildkit, type TestHost, testHost } from "../engine/fakes.ts";
 
 interface Documented {

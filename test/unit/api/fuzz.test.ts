@@ -17,9 +17,9 @@ import { type Logger, nullLogger } from "../../../src/base/log.ts";
 import { flags } from "../../support/flags.ts";
 import { roundCount } from "../../support/long-form.ts";
 import { HANG_TIMEOUT_MS } from "../../support/wait.ts";
-import { FakeSwarm } from "../api-swarm/fake.ts";
-import { oneInterface } from "../api-swarm/server.ts";
-import { fullService } from "../api-swarm/specs.ts";
+import { FakeSwarm } from "./swarm/fake.ts";
+import { oneInterface } from "./swarm/server.ts";
+import { fullService } from "./swarm/specs.ts";
 import { fakeBuilder, fakeBuildkit, type TestHost, testHost } from "../engine/fakes.ts";
 import { Dice, hostileTar, mutate } from "./mutate.ts";
 

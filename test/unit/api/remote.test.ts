@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { createApi } from "../../../src/api/index.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { oneInterface } from "../api-swarm/server.ts";
+import { oneInterface } from "./swarm/server.ts";
 import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
 
 test("reads are allowed, writes are refused, and exec depends on the host's setting; clients may add events", async () => {

@@ -67,12 +67,18 @@ test("the extended tier runs named parts, with the long forms of the other tiers
 test("a pattern selects from any tier, but from the extended one only if nothing else matches", () => {
   assert.deepEqual(new Set(filesOf(undefined, ["policy"]).map(tierOf)), new Set(["default", "integration"]));
   assert.deepEqual(filesOf(undefined, ["suite/policy"]), ["test/vm/suite/policy.ts"]);
-  assert.deepEqual(filesOf("integration", ["base/clock."]), ["test/unit/base/clock.test.ts"]);
+  assert.deepEqual(filesOf("integration", ["base/time/clock."]), ["test/unit/base/time/clock.test.ts"]);
 });
 
-test("the unit tests of a folder share a process, unless they are isolated", () => {
-  const jobs = jobsOf(filesOf(undefined, ["unit/runtime/proxy.", "unit/runtime/oci.", "unit/runtime/tar."]), {});
-  assert.deepEqual(jobs.map(({ name }) => name).sort(), ["test/unit/runtime", "test/unit/runtime/proxy.test.ts"]);
+test("the unit tests of a module share a process, unless they are isolated", () => {
+  const jobs = jobsOf(
+    filesOf(undefined, ["runtime/registry/proxy.", "unit/runtime/oci.", "unit/runtime/tar/read."]),
+    {},
+  );
+  assert.deepEqual(jobs.map(({ name }) => name).sort(), [
+    "test/unit/runtime",
+    "test/unit/runtime/registry/proxy.test.ts",
+  ]);
 });
 
 test("work starts in order, within the slots, and after what it depends on", async () => {

@@ -1,0 +1,184 @@
+/** What the managers make of paths, redirects, passwords and wildcards. `test/swarm/https-routes` has HAProxy's side. */
+import assert from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
+import { CERTIFICATE_LABEL, PASSWORD_LABEL, REDIRECTS_LABEL } from "../../../../src/base/net/https-labels.ts";
+import { relayPortOf } from "../../../../src/base/net/relay-port.ts";
+import { httpsText } from "../../../../src/cli/https.ts";
+import { httpsFindings } from "../../../../src/diagnostics/health/https-findings.ts";
+import { httpsWarnings } from "../../../../src/swarm/https/warnings.ts";
+import { promotionObstacle } from "../../../../src/swarm/specs/features.ts";
+import { versionOf } from "../../../../src/swarm/store/objects.ts";
+import { selfSigned } from "../../../support/https/own-certificate.ts";
+import { hashes } from "../../../support/https/passwords.ts";
+import { httpsWorld, MINUTE_MS, nodeIds } from "./world.ts";
+
+const A = "a.example.com";
+const B = "b.example.com";
+const DOMAINS = "skein.https.3000.domains";
+const shop = { "com.docker.stack.namespace": "shop" };
+const blog = { "com.docker.stack.namespace": "blog" };
+
+async function enabled(t: TestContext) {
+  const world = await httpsWorld(t);
+  await world.enable();
+  const named = (name: string) => world.control.named("service", name) ?? assert.fail(name);
+  return Object.assign(world, {
+    named,
+    label: (name: string, labels: object) =>
+      world.update(named(name), ({ annotations }) => Object.assign(annotations?.labels ?? {}, labels)),
+    async routes() {
+      await world.run(MINUTE_MS);
+      return world.files("routes.map")[0]?.trim().split("\n");
+    },
+    codes: () => httpsFindings(world.status()).map(({ code }) => code),
+  });
+}
+
+test("the paths of a domain share one order and one finding, and a redirect gets a certificate", async (t) => {
+  const world = await enabled(t);
+  world.outside.wrongDns.add(A);
+  await world.site("web", A, { [REDIRECTS_LABEL]: B });
+  await world.site("api", `${A}/api`);
+  assert.deepEqual(await world.routes(), [`${A}/api/ api:3000`, `${A}/ web:3000`, `${B}/ https://${A}`]);
+  assert.deepEqual([world.outside.orders.map(({ domain }) => domain).sort(), world.codes()], [[A, B], ["https-dns"]]);
+  assert.match(httpsText(world.status()), /com\/api +api:3000.*\n.*valid.*redirects to a\.example\.com/);
+});
+
+test("a domain's paths belong to one stack, also after a rollback, and each stays with its owner", async (t) => {
+  const world = await enabled(t);
+  await world.site("blog_web", `${A}/blog`, blog);
+  await world.label("blog_web", { [DOMAINS]: B });
+  await world.site("shop_old", "c.example.com", shop);
+  await world.run(5_000);
+  const web = await world.site("shop_web", A, shop);
+  await world.site("shop_api", `${A}/api`, shop);
+  await world.run(5_000);
+  for (const stack of [blog, {}]) await assert.rejects(world.site("x", `${A}/x`, stack), /paths belong to one stack/);
+  await assert.rejects(world.site("x", "x.example.com", { [REDIRECTS_LABEL]: A }), /already in use by service shop_/);
+  await world.label("shop_old", { [DOMAINS]: `${A}/api` });
+  await world.update(world.named("blog_web"), () => {}, true);
+  assert.deepEqual(await world.routes(), [`${A}/api/ shop_api:3000`, `${A}/ shop_web:3000`]);
+  assert.match(httpsWarnings(world.named("shop_old"), world.control).join(), /com\/api stays with service shop_api/);
+  await world.control.removeService(web.id);
+  assert.deepEqual(await world.routes(), [`${A}/api/ shop_api:3000`]);
+});
+
+test("labels that contradict each other are refused", async (t) => {
+  const world = await enabled(t);
+  const { pem } = await selfSigned([A, "*.example.com"], { from: world.clock.now() });
+  for (const name of ["tls", "tls2"]) await world.secret(name, pem);
+  await world.secret("exact", (await selfSigned([A])).pem);
+  for (const name of ["shop_users", "users2"]) await world.secret(name, `ann:${hashes.bcrypt}`);
+  await world.site("shop_web", A, { ...shop, [CERTIFICATE_LABEL]: "tls", [PASSWORD_LABEL]: "users" });
+  const refused = [
+    [`${A}/api`, { [CERTIFICATE_LABEL]: "tls2" }, /certificate applies to all paths.*shop_web names the secret tls$/],
+    [`${A}/api`, { [PASSWORD_LABEL]: "users2" }, /password applies to all paths/],
+    [B, { [PASSWORD_LABEL]: "missing" }, /secret missing does not exist/],
+    [B, { [PASSWORD_LABEL]: "tls" }, /not a usable password file: line 1/],
+    [`${B}/api`, { [REDIRECTS_LABEL]: B }, /both served and redirected/],
+    [`${B}/api`, { "skein.https.81.domains": `${B}/api` }, /com\/api is given to two ports/],
+    ["*.example.com", {}, /needs your own certificate/],
+    ["*.example.com", { [CERTIFICATE_LABEL]: "exact" }, /is not for \*\.example\.com/],
+    ["*.example.com", { [CERTIFICATE_LABEL]: "tls", [REDIRECTS_LABEL]: B }, /needs a domain without a wildcard/],
+  ] as const;
+  for (const [domains, labels, message] of refused)
+    await assert.rejects(world.site("shop_api", domains, { ...shop, ...labels }), message);
+  await assert.rejects(world.deploy("plain", 1, {}, { [PASSWORD_LABEL]: "users2" }), /and it has none/);
+
+  await world.site("shop_api", `${A}/api`, { ...shop, [PASSWORD_LABEL]: "shop_users" });
+  await world.label("shop_api", { [PASSWORD_LABEL]: "users2" });
+  assert.match(httpsWarnings(world.named("shop_api"), world.control).join(), /password of service shop_api is ignored/);
+  assert.deepEqual(world.codes(), ["https-labels"]);
+  await world.label("shop_web", { [PASSWORD_LABEL]: "users2" });
+  await world.run(MINUTE_MS);
+  assert.deepEqual([world.codes(), world.outside.orders], [[], []]);
+});
+
+test("a wildcard is never ordered, even when its certificate's service is gone", async (t) => {
+  const world = await enabled(t);
+  await world.secret("tls", (await selfSigned(["*.example.com"], { from: world.clock.now() })).pem);
+  const { id } = await world.site("web", "*.example.com", { [CERTIFICATE_LABEL]: "tls" });
+  await world.site("api", "*.example.com/api");
+  await world.run(MINUTE_MS);
+  await world.control.removeService(id);
+  await world.run(MINUTE_MS);
+  assert.match(world.stateOf("*.example.com")?.reason ?? "", /needs the label.*the previous certificate is served/);
+  assert.deepEqual(world.outside.orders, []);
+});
+
+test("a password's secret stays usable while it is named, and a stack's new content applies at once", async (t) => {
+  const world = await enabled(t);
+  const { control } = world;
+  const secret = await world.secret("shop_users", `ann:${hashes.bcrypt}`, shop);
+  await world.site("shop_web", A, { ...shop, [PASSWORD_LABEL]: "users" });
+  await assert.rejects(control.removeSecret(secret.id), /in use by the following service: shop_web/);
+  const replace = (text: string) =>
+    control.updateSecret(
+      secret.id,
+      versionOf(secret),
+      create(SecretSpecSchema, { annotations: secret.spec?.annotations, data: Buffer.from(text) }),
+    );
+  await assert.rejects(replace("ann:plain"), /password file of service shop_web.*htpasswd/);
+  await replace(`ann:${hashes.sha256}`);
+  await world.run(MINUTE_MS);
+  const served = world.files("haproxy.cfg")[0] ?? "";
+  assert.deepEqual([served.includes(hashes.sha256), served.includes(hashes.bcrypt)], [true, false]);
+  assert.ok(!JSON.stringify(world.status()).includes(hashes.sha256));
+});
+
+test("the labels wait for all managers, and paths also for the service's nodes", async (t) => {
+  const world = await enabled(t);
+  const { control, store } = world;
+  const setRole = (role: NodeRole) =>
+    store.update((tx) => tx.update("node", { ...(tx.get("node", "n2") ?? assert.fail()), role }));
+  await world.secret("users", `ann:${hashes.bcrypt}`);
+  await world.describe(
+    "n2",
+    world.features.filter((name) => name !== "https-routes"),
+  );
+  await setRole(NodeRole.MANAGER);
+  const everywhere = { mode: { case: "global", value: {} } };
+  await world.site("web", A, {}, everywhere);
+  await world.run(MINUTE_MS);
+  const routed = [{ [DOMAINS]: `${A}/api` }, { [DOMAINS]: `${A}/` }];
+  for (const labels of [...routed, { [REDIRECTS_LABEL]: B }, { [PASSWORD_LABEL]: "users" }])
+    await assert.rejects(world.label("web", labels), /need this version of Skein; upgrade n2$/);
+  await setRole(NodeRole.WORKER);
+  for (const labels of routed) await assert.rejects(world.label("web", labels), /upgrade n2$/);
+  await world.label("web", { [PASSWORD_LABEL]: "users" });
+  assert.match(promotionObstacle(control.node("n2") ?? assert.fail(), [world.named("web")]) ?? "", /or password/);
+  const { id } = await world.site("api", `${A}/api`, {}, everywhere);
+  await world.run(MINUTE_MS);
+  assert.deepEqual(
+    world
+      .running(id)
+      .map(({ nodeId }) => nodeId)
+      .sort(),
+    nodeIds.filter((node) => node !== "n2"),
+  );
+});
+
+test("the proxy gets its ports for IPv6 clients from the first enable after all managers are upgraded", async (t) => {
+  const world = await httpsWorld(t);
+  const { control, store } = world;
+  await world.describe(
+    "n2",
+    world.features.filter((name) => name !== "https-routes"),
+  );
+  const old = control.node("n2") ?? assert.fail();
+  await store.update((tx) => tx.update("node", { ...old, role: NodeRole.MANAGER }));
+  const { serviceId } = await world.enable();
+  const ports = () =>
+    world
+      .running(serviceId)
+      .map(({ endpoint }) => endpoint?.ports.map((port) => `${port.publishedPort} ${relayPortOf(port)}`).join());
+  assert.deepEqual(ports(), Array(3).fill("80 undefined,443 undefined"));
+  await world.describe("n2", world.features);
+  await world.enable();
+  await world.run(2 * MINUTE_MS);
+  assert.deepEqual(ports(), Array(3).fill("80 8081,443 8444"));
+  assert.match(promotionObstacle(old, control.services()) ?? "", /IPv6 clients/);
+});
