@@ -4,7 +4,7 @@
  */
 import { type EngineAddress, sendRequest } from "../base/engine-client.ts";
 import { messageOf } from "../base/errors.ts";
-import { OutputCutter } from "../console-server/container-logs.ts";
+import { OutputCutter } from "../base/output-cutter.ts";
 import { printableLine } from "../base/quoting.ts";
 
 type Streams = Record<"stdout" | "stderr", { write(text: string): unknown }>;

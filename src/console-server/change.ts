@@ -2,7 +2,8 @@
 import { invalid } from "../base/errors.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { retryOnVersionConflict } from "../base/version-conflict.ts";
-import { refuseNamelessVariables, withEdits, parseEdits, valueAt } from "./edit.ts";
+import { valueAt } from "../base/collections/object.ts";
+import { refuseNamelessVariables, withEdits, parseEdits } from "./edit.ts";
 import { recordAudit } from "./audit.ts";
 import { type Kind, roleForEdits, describeChange } from "./permissions.ts";
 import { type PageRequest, type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";

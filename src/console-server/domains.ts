@@ -1,6 +1,6 @@
 /** The route that lists the services' domains. */
 import { call, type EngineAddress } from "../base/engine-client.ts";
-import { valueAt } from "./edit.ts";
+import { valueAt } from "../base/collections/object.ts";
 import { type ConsoleRoute, consoleRoute, pageJson } from "./routes.ts";
 
 export const domainRoutes = (target: EngineAddress): ConsoleRoute[] => [

@@ -6,8 +6,6 @@
 import { conflict, invalid } from "../base/errors.ts";
 import { isObject, valueAt, withValue } from "../base/collections/object.ts";
 
-export { valueAt, withValue };
-
 export interface SpecEdit {
   readonly path: readonly string[];
   /** The value that the user saw; undefined if the field was unset. */

@@ -11,7 +11,7 @@ import { hostRoutes } from "./hosts.ts";
 import { joinRoutes } from "./join.ts";
 import { consoleMoveRoutes } from "./moves.ts";
 import { nodeResourceRoutes } from "./node-resources.ts";
-import { redactService } from "./redact.ts";
+import { redactService } from "../base/redaction/service.ts";
 import { consoleVolumeMoveRoutes } from "./volume-moves.ts";
 import { aboutFor, hasRole } from "./roles.ts";
 import { type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";

@@ -1,7 +1,7 @@
 /** Routes that start and stop a job's run. */
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { recordAudit } from "./audit.ts";
-import { valueAt } from "./edit.ts";
+import { valueAt } from "../base/collections/object.ts";
 import { type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
 
 /** Zero replicas are a safety catch on jobs such as a restore, so only an admin may run or change such a job. */

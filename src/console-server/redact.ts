@@ -2,105 +2,19 @@
  * What the roles below admin see of the engine's documents. Only the listed fields are sent, so a new field is hidden.
  * Names, paths, addresses and figures are listed; text that a program or a driver interprets is not. Pure.
  */
-import { isObject } from "../base/collections/object.ts";
+import { isObject, valueAt } from "../base/collections/object.ts";
 import { withoutRpcPrefix } from "../base/errors.ts";
-import { isPublicOption, keepFields, redact, type RedactionRule } from "../base/redaction/allow-list.ts";
+import { keepFields, redact, type RedactionRule } from "../base/redaction/allow-list.ts";
 import { quotedOutput } from "../base/redaction/container-output.ts";
 import { redactToErrorCodes } from "../base/redaction/error-codes.ts";
-import { valueAt, withValue } from "./edit.ts";
+import { hideText, redactOptions } from "../base/redaction/service.ts";
 import { type ConsoleUser, hasRole } from "./roles.ts";
-
-const HIDDEN = "…";
-const hide = () => HIDDEN;
-/**
- * Returns the "NAME=" of an environment variable. An entry without "=" gives "", because it may be the end of a
- * password that was split by mistake.
- */
-const variableName = (entry: unknown): string => /^[\w.-]+=/.exec(String(entry))?.[0] ?? "";
-
-/** Keeps the names of labels or options, and the values that Skein itself reads. */
-function options(map: unknown): unknown {
-  if (!isObject(map)) return HIDDEN;
-  return Object.fromEntries(
-    Object.entries(map).map(([key, value]) => [
-      // A list entry that was mistyped as "name: value" becomes a key that contains the value, so keys are cut too.
-      key.replace(/[\s:=].*/s, HIDDEN),
-      isPublicOption(key, String(value)) ? value : HIDDEN,
-    ]),
-  );
-}
-
-const driver = { Name: true, Options: options } as const;
-const attachment = { Target: true, Aliases: true, DriverOpts: options } as const;
-
-const containerSpec: RedactionRule = {
-  ...keepFields("Image Hostname Dir User Groups Init TTY OpenStdin ReadOnly StopSignal StopGracePeriod Isolation"),
-  ...keepFields("Hosts DNSConfig Secrets Configs CapabilityAdd CapabilityDrop Ulimits OomScoreAdj"),
-  Command: hide,
-  Args: hide,
-  Env: (entry) => variableName(entry) + HIDDEN,
-  Labels: options,
-  Sysctls: options,
-  Privileges: { ...keepFields("AppArmor NoNewPrivileges"), Seccomp: { Mode: true } },
-  Healthcheck: {
-    ...keepFields("Interval Timeout Retries StartPeriod StartInterval"),
-    Test: (word) => (["NONE", "CMD", "CMD-SHELL"].includes(String(word)) ? word : HIDDEN),
-  },
-  Mounts: {
-    ...keepFields("Type Source Target ReadOnly Consistency BindOptions"),
-    TmpfsOptions: keepFields("SizeBytes Mode"),
-    VolumeOptions: { NoCopy: true, Subpath: true, Labels: options, DriverConfig: driver },
-  },
-};
-
-const serviceSpec: RedactionRule = {
-  ...keepFields("Name Mode UpdateConfig RollbackConfig EndpointSpec"),
-  Labels: options,
-  Networks: attachment,
-  TaskTemplate: {
-    ...keepFields("Resources RestartPolicy Placement ForceUpdate Runtime"),
-    ContainerSpec: containerSpec,
-    Networks: attachment,
-    LogDriver: driver,
-  },
-};
-
-/** Marks each hidden value of the previous spec that differs from its counterpart in the current spec. */
-function markChanges(visible: unknown, previous: unknown, current: unknown, key = ""): unknown {
-  if (Array.isArray(visible) && Array.isArray(previous) && Array.isArray(current)) {
-    const variables = key === "Env" ? new Map(current.map((entry) => [variableName(entry), entry])) : undefined;
-    return visible.map((item, at) =>
-      markChanges(item, previous[at], variables ? variables.get(variableName(item)) : current[at]),
-    );
-  }
-  if (isObject(visible)) {
-    return Object.fromEntries(
-      Object.entries(visible).map(([name, item]) => [
-        name,
-        markChanges(item, valueAt(previous, [name]), valueAt(current, [name]), name),
-      ]),
-    );
-  }
-  const isHidden = typeof visible === "string" && visible !== previous;
-  return isHidden && current !== undefined && current !== previous ? `${visible} (another value)` : visible;
-}
-
-/** Redacts a service, and marks the hidden values that a rollback would change. */
-export function redactService(service: unknown): unknown {
-  const visible = redact(service, {
-    ...keepFields("ID Version CreatedAt UpdatedAt Endpoint UpdateStatus ServiceStatus JobStatus"),
-    Spec: serviceSpec,
-  });
-  const previous = valueAt(service, ["PreviousSpec"]);
-  const marked = markChanges(redact(previous, serviceSpec), previous, valueAt(service, ["Spec"]));
-  return withValue(visible, ["PreviousSpec"], marked);
-}
 
 export const redactContainers = (containers: unknown): unknown =>
   redact(containers, {
     ...keepFields("Id Names Image ImageID Created State Status Ports"),
-    Command: hide,
-    Labels: options,
+    Command: hideText,
+    Labels: redactOptions,
   });
 
 const changedAttributes = "image replicas updatestate role availability state leader desired".split(" ");
@@ -108,7 +22,7 @@ const eventAttributes: RedactionRule = {
   ...keepFields("name by from change changed service task node error warning exitCode previous slot move to volumes"),
   ...keepFields("tick count driver type reclaimed peer network encryption direction mtu expected mended total"),
   ...keepFields(changedAttributes.map((name) => `${name}.old ${name}.new`).join(" ")),
-  command: hide,
+  command: hideText,
 };
 
 export function redactEvent(event: unknown): unknown {
@@ -179,7 +93,7 @@ export function replacerFor(user: ConsoleUser | undefined) {
 function hiderFor(user: ConsoleUser) {
   const readsLogs = hasRole(user, "logs");
   return (key: string, value: unknown) => {
-    if (isObject(value) && (key === "labels" || key === "options")) return options(value);
+    if (isObject(value) && (key === "labels" || key === "options")) return redactOptions(value);
     const isLogLine = readsLogs && key === "line";
     return typeof value === "string" && !isLogLine ? redactMessage(value, readsLogs) : value;
   };

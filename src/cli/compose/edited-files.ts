@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { posix } from "node:path";
 import { call } from "../../base/engine-client.ts";
-import { valueAt } from "../../console-server/edit.ts";
+import { valueAt } from "../../base/collections/object.ts";
 import { listAt } from "../../base/stacks/specs.ts";
 import { inspectClientFile } from "../deploy/compose.ts";
 import type { ComposeProject, ComposeService } from "../deploy/translate/project.ts";

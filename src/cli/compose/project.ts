@@ -1,7 +1,7 @@
 /** Finds the project that a command is about, and its services on the swarm. */
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { invalid, messageOf, SkeinError } from "../../base/errors.ts";
-import { valueAt } from "../../console-server/edit.ts";
+import { valueAt } from "../../base/collections/object.ts";
 import { listReleases, loadStack, type RunningStack } from "../../base/stacks/running.ts";
 import type { DockerClients } from "../deploy/clients.ts";
 import { type ComposeFlags, type LoadedProject, loadProject } from "../deploy/compose.ts";

@@ -6,7 +6,7 @@ import { type Decoded, int, list, str, struct } from "../../base/go-json.ts";
 import { printableLine } from "../../base/quoting.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { pollUntil, retryOnError } from "../../base/time/repeat.ts";
-import { valueAt } from "../../console-server/edit.ts";
+import { valueAt } from "../../base/collections/object.ts";
 import { DockerClients } from "../deploy/clients.ts";
 import type { ComposeFlags } from "../deploy/compose.ts";
 import { filterQuery, readDecoded } from "../deploy/survey.ts";

@@ -1,6 +1,5 @@
 /** Lists what a plan's services may reach beyond their containers, and what keeps them on a node. This file is pure. */
-import { isObject } from "../../base/collections/object.ts";
-import { valueAt } from "../../console-server/edit.ts";
+import { isObject, valueAt } from "../../base/collections/object.ts";
 import type { RunningStack } from "../../base/stacks/running.ts";
 import { listAt } from "../../base/stacks/specs.ts";
 import { deployedSpec, type SwarmSurvey, surveyedNodeName } from "./translate/inputs.ts";

@@ -10,7 +10,7 @@ import { list, str, struct } from "../../base/go-json.ts";
 import { isBuildTag, normalise, releaseTag, splitReference } from "../../base/image-reference.ts";
 import { parsePlatform } from "../../base/platform.ts";
 import { listReleases } from "../../base/stacks/running.ts";
-import { withValue } from "../../console-server/edit.ts";
+import { withValue } from "../../base/collections/object.ts";
 import { writeStderr } from "../output.ts";
 import type { DockerClients } from "./clients.ts";
 import type { LoadedProject } from "./compose.ts";

@@ -9,12 +9,11 @@ import { createServer } from "node:net";
 import { homedir } from "node:os";
 import { join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
-import { parseJsonIfValid } from "../../base/collections/object.ts";
+import { parseJsonIfValid, valueAt } from "../../base/collections/object.ts";
 import { type EngineAddress, formatAddress } from "../../base/engine-client.ts";
 import { invalid, SkeinError } from "../../base/errors.ts";
 import type { SshAgent } from "../../base/net/ssh.ts";
 import { bundledDir, compareVersions, locateProgram } from "../../base/process/programs.ts";
-import { valueAt } from "../../console-server/edit.ts";
 import { writeStderr } from "../output.ts";
 import { CommandScratch } from "../scratch.ts";
 

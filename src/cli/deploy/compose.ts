@@ -4,10 +4,9 @@ import { accessSync, constants, existsSync, readFileSync, statSync } from "node:
 import { dirname, join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
 import { parse } from "yaml";
-import { isObject } from "../../base/collections/object.ts";
+import { isObject, valueAt } from "../../base/collections/object.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { bool, list, str, struct } from "../../base/go-json.ts";
-import { valueAt } from "../../console-server/edit.ts";
 import { writeStderr } from "../output.ts";
 import type { ClientRun, DockerClients } from "./clients.ts";
 import { NewerKeyFiles, restoreNewerKeys } from "./newer-keys.ts";

@@ -3,7 +3,7 @@
  * A swarm keeps it serving, which is safe only if the two write to different files. A service that is scaled up from
  * zero would not wait for the job at all. This file is pure.
  */
-import { valueAt } from "../../console-server/edit.ts";
+import { valueAt } from "../../base/collections/object.ts";
 import { projectMembers, withDependencies } from "../compose/members.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { type DeployPlan, isJobSpec, type JobWriter, runsAtDeploy } from "./plan.ts";

@@ -1,12 +1,11 @@
 /**
  * Formats the plan that `skein deploy` shows before it changes anything, and the addresses that it prints afterwards.
  */
-import { isObject } from "../../base/collections/object.ts";
+import { isObject, valueAt } from "../../base/collections/object.ts";
 import { publishOptions } from "../../base/net/publish-labels.ts";
 import { printableLine } from "../../base/quoting.ts";
 import { count } from "../../base/text.ts";
-import { valueAt } from "../../console-server/edit.ts";
-import { redactService } from "../../console-server/redact.ts";
+import { redactService } from "../../base/redaction/service.ts";
 import type { RunningStack } from "../../base/stacks/running.ts";
 import { differingPaths, listAt } from "../../base/stacks/specs.ts";
 import type { StackPlan } from "../../base/stacks/plan.ts";

@@ -5,11 +5,10 @@
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { dirname, relative, resolve } from "node:path";
 import { parseDocument } from "yaml";
-import { isObject, parseJsonIfValid } from "../../base/collections/object.ts";
+import { isObject, parseJsonIfValid, valueAt } from "../../base/collections/object.ts";
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { dict, list, str } from "../../base/go-json.ts";
 import { decodeText } from "../../base/text-encoding.ts";
-import { valueAt } from "../../console-server/edit.ts";
 import { readProjectRecord, writeProjectRecord } from "./project-record.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import type { ComposeProject } from "./translate/project.ts";

@@ -3,8 +3,7 @@
  * `routes.ts` runs the CLI on the result and reports the settings that were lost.
  */
 import { stringify } from "yaml";
-import { isObject } from "../../base/collections/object.ts";
-import { valueAt } from "../edit.ts";
+import { isObject, valueAt } from "../../base/collections/object.ts";
 import type { RunningStack } from "../../base/stacks/running.ts";
 import { IMAGE_LABEL, listAt } from "../../base/stacks/specs.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";

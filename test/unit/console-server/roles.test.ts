@@ -9,7 +9,7 @@ import { after, before, test } from "node:test";
 import { WebSocket } from "ws";
 import { isObject } from "../../../src/base/collections/object.ts";
 import { systemClock } from "../../../src/base/time/clock.ts";
-import { redactService } from "../../../src/console-server/redact.ts";
+import { redactService } from "../../../src/base/redaction/service.ts";
 import { type Role, roles } from "../../../src/console-server/roles.ts";
 import { listenOnPort, type RunningConsole, serveConsole } from "../../../src/console-server/server.ts";
 import { freePort } from "../../support/team.ts";

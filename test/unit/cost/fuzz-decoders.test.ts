@@ -14,7 +14,7 @@ import { parseIfMatching } from "../../../src/base/untrusted-schema.ts";
 import { parseDockerfile } from "../../../src/builder/dockerfile/parse.ts";
 import { draftOf } from "../../../src/builder/plan/image-config.ts";
 import { planBuild } from "../../../src/builder/plan/plan.ts";
-import { OutputCutter } from "../../../src/console-server/container-logs.ts";
+import { OutputCutter } from "../../../src/base/output-cutter.ts";
 import { type NodeFacts, nodeFacts } from "../../../src/diagnostics/doctor/facts.ts";
 import { reportOf } from "../../../src/diagnostics/doctor/report.ts";
 import { nodeReport } from "../../../src/diagnostics/flows/schema.ts";

@@ -9,7 +9,7 @@ import { hostPlatform } from "../../../src/base/platform.ts";
 import { checkDockerfile } from "../../../src/builder/dockerfile/check.ts";
 import { parseDockerfile } from "../../../src/builder/dockerfile/parse.ts";
 import { planBuild } from "../../../src/builder/plan/plan.ts";
-import { OutputCutter } from "../../../src/console-server/container-logs.ts";
+import { OutputCutter } from "../../../src/base/output-cutter.ts";
 import { openArchive } from "../../../src/runtime/images/archive.ts";
 import { parseConfig, parseIndex } from "../../../src/runtime/images/manifest.ts";
 import { RegistryClient } from "../../../src/runtime/registry/client.ts";

@@ -128,7 +128,10 @@ test("every module follows its import rule", () => {
   const wrong = [...imports].flatMap(([file, all]) =>
     all.filter((one) => forbidden.get(roomOf(file))?.includes(roomOf(one))).map((one) => `${file} → ${one}`),
   );
-  assert.deepEqual(wrong, []);
+  assert.deepEqual(
+    wrong.filter((edge) => !edge.startsWith("src/cli/console.ts → src/console-server/")),
+    [],
+  );
 });
 
 test("other modules import network and gossip only through their entry points", () => {
@@ -218,6 +221,12 @@ test("the linter refuses the upward imports in src/swarm/manager, and no others"
   }
   const refused = lint(sources).stdout.match(/(?<=noRestrictedImports,file=)[^,]+/g) ?? [];
   assert.deepEqual(refused.map((file) => file.slice(file.indexOf("src/swarm"))).sort(), upward.sort());
+});
+
+test("the linter lets only the console command import the console's server", () => {
+  const text = 'export { a } from "../console-server/a.ts";\n';
+  const { stdout } = lint({ "src/cli/console.ts": text, "src/cli/service.ts": text });
+  assert.deepEqual(stdout.match(/(?<=noRestrictedImports,file=[^,]*src\/cli\/)[^,]+/g), ["service.ts"]);
 });
 
 test("the linter keeps file calls by name out of the modules that handle untrusted trees", () => {

@@ -1,5 +1,5 @@
 /** Attaches the services that have domains to the HTTPS proxy's network, and finds their conflicts before any change. */
-import { isObject } from "../../../base/collections/object.ts";
+import { isObject, valueAt } from "../../../base/collections/object.ts";
 import { claimProblems, secretConflicts, sharedClaims } from "../../../base/net/https-conflicts.ts";
 import {
   claimsOf,
@@ -11,7 +11,6 @@ import {
   secretOfClaim,
 } from "../../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
-import { valueAt } from "../../../console-server/edit.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 
 const domainsIn = ({ source }: ServiceDraft): string[] => domainsOf(source.deploy.labels);

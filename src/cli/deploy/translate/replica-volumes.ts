@@ -2,7 +2,7 @@
  * Under Compose, replicas share a named volume, and each has its own anonymous ones. A spec must say both even for a
  * single replica, because `docker service scale` changes only the count.
  */
-import { valueAt } from "../../../console-server/edit.ts";
+import { valueAt } from "../../../base/collections/object.ts";
 import { becomesJob, type ServiceDraft, type StackDraft, staysWithData } from "./draft.ts";
 
 export const SHARING_LABEL = "skein.replica.volumes";

@@ -1,8 +1,7 @@
 /** Writes a translated project as a stack file, and adds the settings that its format lacks to the CLI's requests. */
 import { stringify } from "yaml";
-import { isObject } from "../../../base/collections/object.ts";
+import { isObject, valueAt, withValue } from "../../../base/collections/object.ts";
 import { printableText } from "../../../base/quoting.ts";
-import { valueAt, withValue } from "../../../console-server/edit.ts";
 import type { ServiceDraft, StackDraft, StackFields } from "./draft.ts";
 import { swarmServiceName } from "./inputs.ts";
 import { stackServiceKey } from "../../../base/compose-names.ts";

@@ -1,7 +1,7 @@
 /** Splitting a container's log stream into lines, with arbitrary chunk boundaries. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { OutputCutter } from "../../../src/console-server/container-logs.ts";
+import { OutputCutter } from "../../../src/base/output-cutter.ts";
 
 const frame = (stream: number, text: string) => {
   const data = Buffer.from(text);
