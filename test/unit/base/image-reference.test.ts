@@ -1,6 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { isImageReference, parseReference, splitReference, withTag } from "../../../src/base/image-reference.ts";
+import {
+  familiar,
+  isImageReference,
+  normalise,
+  parseReference,
+  splitReference,
+  withTag,
+} from "../../../src/base/image-reference.ts";
 
 const digest = `sha256:${"a".repeat(64)}`;
 
@@ -50,4 +57,38 @@ test("withTag replaces the tag and validates the new one", () => {
   assert.equal(withTag("host:5000/a:old", "new"), "host:5000/a:new");
   assert.equal(withTag("a:old", ""), "a:old");
   assert.throws(() => withTag("a", "-x"), /invalid tag format/);
+});
+
+test("references: Docker's defaults, and invalid input", () => {
+  const cases: [string, string][] = [
+    ["alpine", "docker.io/library/alpine:latest"],
+    ["alpine:3", "docker.io/library/alpine:3"],
+    ["me/app", "docker.io/me/app:latest"],
+    ["index.docker.io/library/alpine", "docker.io/library/alpine:latest"],
+    ["localhost/x", "localhost/x:latest"],
+    ["127.0.0.1:5000/a/b:t", "127.0.0.1:5000/a/b:t"],
+    ["reg.example.com/a__b/c-d.e", "reg.example.com/a__b/c-d.e:latest"],
+    [`alpine@${digest}`, `docker.io/library/alpine@${digest}`],
+    [`alpine:3@${digest}`, `docker.io/library/alpine@${digest}`],
+  ];
+  for (const [from, to] of cases) assert.equal(normalise(from), to);
+  assert.equal(familiar("docker.io/library/alpine:3"), "alpine:3");
+  assert.equal(familiar("docker.io/me/app:1"), "me/app:1");
+  assert.equal(familiar("localhost/x:1"), "localhost/x:1");
+  assert.equal(parseReference("a:b").tag, "b");
+  for (const bad of [
+    "",
+    ":x",
+    "a b",
+    "A",
+    "a:",
+    "a@sha256:12",
+    "a//b",
+    "a/../b",
+    `a:${"x".repeat(129)}`,
+    "f".repeat(64),
+  ]) {
+    assert.throws(() => normalise(bad), { code: "invalid" }, bad);
+  }
+  assert.throws(() => normalise("Alpine"), /repository name \(library\/Alpine\) must be lowercase/);
 });

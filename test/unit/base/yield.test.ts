@@ -3,17 +3,24 @@ import { test } from "node:test";
 import { inParallel } from "../../../src/base/async.ts";
 import { createYielder, createTickQueue } from "../../../src/base/yield.ts";
 
-test("jobs that share a yielder pause together", async () => {
+test("jobs that share a yielder pause together: the event loop waits for one slice, not for one of each job", async (t) => {
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
   const breathe = createYielder();
-  let turns = 0;
-  const timer = setInterval(() => turns++, 1);
+  const turnsAt = [0];
+  let nextTurn = setImmediate(function turn() {
+    turnsAt.push(now);
+    nextTurn = setImmediate(turn);
+  });
   await inParallel(Array.from({ length: 400 }), 8, async () => {
     await breathe();
-    const end = performance.now() + 1;
-    while (performance.now() < end);
+    now++;
   });
-  clearInterval(timer);
-  assert.ok(turns >= 12, `${turns} event-loop iterations in 400 ms`);
+  clearImmediate(nextTurn);
+  const waits = turnsAt.map((at, index) => (turnsAt[index + 1] ?? now) - at);
+  // A slice has 8 ms, and each of the 8 jobs may have begun one more step of 1 ms.
+  assert.ok(Math.max(...waits) <= 16, `the event loop waited for ${waits} ms`);
+  assert.ok(waits.length <= 400 / 8 + 1, `${waits.length} pauses, although a slice has 8 ms`);
 });
 
 test("an abort stops all jobs that share a yielder", async () => {

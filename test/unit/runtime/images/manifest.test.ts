@@ -1,10 +1,10 @@
-/** Image configurations are decoded as by Go; platforms match as in Docker. */
+/** Manifests and image configurations are decoded as by Go; platforms match as in Docker. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { amd64Level } from "../../../../src/base/cpu-level.ts";
 import { isCompatible, parsePlatform } from "../../../../src/base/platform.ts";
 import { draftOf } from "../../../../src/builder/plan/image-config.ts";
-import { parseConfig } from "../../../../src/runtime/images/manifest.ts";
+import { chainIds, parseConfig, parseManifest } from "../../../../src/runtime/images/manifest.ts";
 
 const json = (value: unknown) => Buffer.from(JSON.stringify(value));
 
@@ -39,4 +39,23 @@ test("a 64-bit platform is compatible with its 32-bit one, not the reverse", () 
   const compatible = (wanted: string, have: string) => isCompatible(parsePlatform(wanted), parsePlatform(have));
   assert.ok(compatible("linux/amd64", "linux/386") && compatible("linux/arm64", "linux/arm/v6"));
   assert.ok(!compatible("linux/386", "linux/amd64") && !compatible("linux/amd64", "windows/386"));
+});
+
+test("an invalid manifest is refused with the path of the field", () => {
+  assert.throws(() => parseManifest(Buffer.from('{"schemaVersion":2}')), /invalid image manifest at config/);
+  assert.throws(() => parseManifest(Buffer.from("nonsense")), /invalid image manifest/);
+});
+
+test("chain ids are the names that containerd gives to the snapshots of an image", () => {
+  const diffIds = [
+    "sha256:0071196a5ab2c6bbe9cd44e9e703c90bd5eaac710c4ef7937d478a22cb9c6ba9",
+    "sha256:712d5c1d64b9774b42ade69025c68123109b37f9bec65671d75bf732fd52cb39",
+    "sha256:37034e51862debadb1cb879485e8a07e63180a1af068a745b35a7b90deb687ce",
+  ];
+  // From `ctr snapshots ls`, after containerd 2.1.9 imported an image with these layers.
+  assert.deepEqual(chainIds(diffIds), [
+    "sha256:0071196a5ab2c6bbe9cd44e9e703c90bd5eaac710c4ef7937d478a22cb9c6ba9",
+    "sha256:dc9c79978600b8e3c05e563d4384b7a2e06af0a12388472c3e48d53f2ca0ac64",
+    "sha256:1ac9e8498e39581f628aaeaa3608c5522b53f24903de90938073009513ed2285",
+  ]);
 });

@@ -3,7 +3,6 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NodeSchema, type Service, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
-import { knownLabels } from "../../../../src/base/labels/table.ts";
 import {
   announcedFeatures,
   managersLacking,
@@ -24,11 +23,20 @@ test("a host that does not meet a feature's condition announces all the other fe
   );
 });
 
-test("the feature that a label names restricts the scheduling of its tasks", () => {
-  for (const { name, feature, value } of knownLabels.filter((label) => label.feature)) {
-    const task = create(TaskSchema, { serviceAnnotations: { labels: { [name]: value.at(-1) ?? "" } } });
-    assert.deepEqual(requiredFeatures(task), [{ feature, reason: `label ${name} not supported` }]);
+test("a label that older nodes would ignore keeps a task from them, unless it has its default value", () => {
+  const requiredBy = (labels: Record<string, string>) =>
+    requiredFeatures(create(TaskSchema, { serviceAnnotations: { labels } }));
+  for (const value of ["local", "client"]) {
+    assert.deepEqual(requiredBy({ "skein.balance": value }), [
+      { feature: "balance", reason: "label skein.balance not supported" },
+    ]);
   }
+  for (const value of ["live", "stopped", "replace"]) {
+    assert.deepEqual(requiredBy({ "skein.volume.access": value }), [
+      { feature: "volume-access", reason: "label skein.volume.access not supported" },
+    ]);
+  }
+  assert.deepEqual(requiredBy({ "skein.balance": "random", "skein.volume.access": "none", team: "local" }), []);
 });
 
 test("a node counts as a manager during its promotion and its demotion, once it has described itself", () => {
