@@ -1,6 +1,7 @@
 /** Debian's kernel with all of its modules, downloaded and unpacked, never installed. */
-import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs";
+import { mkdirSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { lockCache } from "../../src/lab/cache-lock.ts";
 import { runCommand } from "../../src/lab/process.ts";
 
 export interface Kernel {
@@ -26,6 +27,7 @@ export async function must(command: readonly string[], cwd?: string): Promise<st
 
 /** Returns the kernel of `linux-image-amd64`, cached in `cache`. The cloud kernel is unsuitable because it lacks 9p. */
 export async function debianKernel(cache: string): Promise<Kernel> {
+  using _lock = await lockCache(cache);
   const found = kernelIn(cache);
   if (found) return found;
   const image = /Depends: (linux-image-\S+)/.exec(await must(["apt-cache", "depends", "linux-image-amd64"]))?.[1];
@@ -48,7 +50,6 @@ export async function debianKernel(cache: string): Promise<Kernel> {
 }
 
 function kernelIn(cache: string): Kernel | undefined {
-  if (!existsSync(cache)) return undefined;
   const release = readdirSync(cache)
     .filter((name) => /^\d/.test(name))
     .sort()

@@ -4,11 +4,13 @@
  */
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { lockCache } from "../../src/lab/cache-lock.ts";
 import { type Kernel, must } from "./kernel.ts";
 
 /** The result is cached in `cache`. Building it takes minutes and needs a compiler, flex and bison. */
 export async function userModeKernel(cache: string): Promise<Kernel> {
   const root = join(cache, "user-mode");
+  using _lock = await lockCache(cache);
   if (!existsSync(root)) await make(cache, root);
   const release = readdirSync(join(root, "lib", "modules"))[0];
   if (!release) throw new Error(`${root} has no modules: remove it`);

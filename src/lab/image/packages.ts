@@ -15,6 +15,7 @@ import { machine } from "node:os";
 import { join, relative, resolve } from "node:path";
 import { SkeinError } from "../../base/errors.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
+import { lockCache } from "../cache-lock.ts";
 import { runCommand } from "../process.ts";
 
 /** Reports whether all of the packages are installed. */
@@ -75,6 +76,8 @@ export async function unpackPackages(cache: string, packages: readonly string[])
       .join("-")
       .replace(/[^\w-]/g, "_")}`,
   );
+  if (existsSync(stamp)) return root;
+  using _lock = await lockCache(cache);
   if (existsSync(stamp)) return root;
   const work = resolve(cache, "work");
   removeTree(work);
