@@ -12,14 +12,14 @@ test("jobs that share a yielder pause together: the event loop waits for one sli
     turnsAt.push(now);
     nextTurn = setImmediate(turn);
   });
-  await inParallel(Array.from({ length: 400 }), 8, async () => {
+  await inParallel(Array.from({ length: 400 }), 4, async () => {
     await breathe();
     now++;
   });
   clearImmediate(nextTurn);
   const waits = turnsAt.map((at, index) => (turnsAt[index + 1] ?? now) - at);
-  // A slice has 8 ms, and each of the 8 jobs may have begun one more step of 1 ms.
-  assert.ok(Math.max(...waits) <= 16, `the event loop waited for ${waits} ms`);
+  // A slice has 8 ms, and each of the 4 jobs may have begun one more step of 1 ms.
+  assert.ok(Math.max(...waits) <= 12, `the event loop waited for ${waits} ms`);
   assert.ok(waits.length <= 400 / 8 + 1, `${waits.length} pauses, although a slice has 8 ms`);
 });
 
