@@ -194,7 +194,9 @@ export const isComposed = ({ fromCompose, stay }: Definition): boolean => fromCo
 export const mountsOf = (name: ServiceName, { mount, secondMount, asDevice, formerly = name }: Definition) =>
   [mount, secondMount]
     .flatMap((kind) => (kind && mounts[kind](formerly)) ?? [])
-    .map((it) => (asDevice && "Source" in it ? deviceVolume(formerly, it.Source) : it)) as { Source?: string }[];
+    .map((it) => (asDevice && "Source" in it ? deviceVolume(formerly, String(it.Source)) : it)) as {
+    Source?: string;
+  }[];
 
 const plainVolumes: Definition["mount"][] = ["volume", "volume per slot", "shared volume", "static files"];
 
