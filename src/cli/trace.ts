@@ -1,6 +1,5 @@
 /** `skein trace`: sends probes along a path and says why it is broken. */
 import { Command } from "commander";
-import { SkeinError } from "../base/errors.ts";
 import { engineRequest } from "../base/engine-client.ts";
 import type { Trace, TraceStep } from "../diagnostics/trace/types.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
@@ -21,11 +20,6 @@ export function traceCommand(): Command {
     .action(async (from: string, to: string, options: EngineFlags & { json?: boolean }) => {
       const path = `/skein/v1/trace?${new URLSearchParams({ from, to })}`;
       const trace = (await engineRequest(engineOf(options), path)) as Trace;
-      if (!trace.verdict) {
-        throw new SkeinError("notImplemented", "the engine is older than this command and sends no probes", {
-          hint: "upgrade and restart the daemon",
-        });
-      }
       writeStdout(options.json ? `${JSON.stringify(trace, null, 2)}\n` : traceText(withPrintableLines(trace)));
       process.exitCode = exitCodes[trace.verdict.status];
     });

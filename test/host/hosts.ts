@@ -1,10 +1,10 @@
-/** `skein hosts` on systemd machines: refusals, firewalls, interruptions, the upgrade of a 0.6 swarm, and a removal. The tests build on each other. */
+/** `skein hosts` on systemd machines: refusals, firewalls, interruptions, the upgrade of a 0.7 swarm, and a removal. The tests build on each other. */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { bundles } from "../../packaging/tree.ts";
 import { hasKernelFeature } from "../../src/kernel/feature.ts";
-import { earlierPackage, RELEASE_0_6 } from "../support/earlier-version.ts";
+import { earlierPackage, RELEASE_0_7 } from "../support/earlier-version.ts";
 import { boxImage, openSite } from "../support/machine.ts";
 import { builtPackage, packageOf, repacked, version } from "../support/package.ts";
 import { Workstation } from "../support/rented/servers.ts";
@@ -13,7 +13,7 @@ import { eventually } from "../support/wait.ts";
 const ADD = "skein hosts add --package /srv/old admin@one root@two admin@three";
 const UPGRADE = "skein hosts upgrade --yes --package /srv/new";
 
-const oldPackage = earlierPackage(RELEASE_0_6, "0.6.0");
+const oldPackage = earlierPackage(RELEASE_0_7, "0.7.0");
 const site = await openSite("10.63.42.0/24");
 after(() => site[Symbol.asyncDispose]());
 const laptop = await Workstation.boot(site);
@@ -189,7 +189,7 @@ test("an upgrade does not begin without a manager, and stops at a host that fail
   assert.deepEqual(await onAll("docker info -f '{{.Swarm.LocalNodeState}}'"), ["active", "active", "active"]);
 });
 
-test("a 0.6 swarm with autolock is upgraded while its containers run, also from another client", async () => {
+test("a 0.7 swarm with autolock is upgraded while its containers run, also from another client", async () => {
   await eventually(
     "all nodes are back",
     async () => !/Unreachable|Down|Unknown/.test(await first.run("docker node ls")),
@@ -206,8 +206,7 @@ test("a 0.6 swarm with autolock is upgraded while its containers run, also from 
   assert.match(output, /two .*it has this package.*Upgraded 2 hosts/s);
   assert.doesNotMatch(output + (await onAll("journalctl")), /SWMKEY/);
   assert.deepEqual(await kept(), before);
-  // 0.6 announces no schema version.
-  for (const node of await onAll("docker node inspect self")) assert.match(node, /"Type": "Schema"/);
+  for (const node of await onAll("docker node inspect self")) assert.match(node, /"Name": "database-check"/);
   const [, keeper, file] = /^(\w+): saved the swarm's state in (\S+)/m.exec(output) ?? [];
   const check = `tar -tf ${file} swarm/etcd/data/member/snap/db >/dev/null && stat -c '%U %a' ${file}`;
   assert.equal(await servers.find(({ name }) => name === keeper)?.run(check), "root 600");

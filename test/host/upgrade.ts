@@ -1,17 +1,16 @@
-/** The site of the guide of 0.6.0, set up by that release, and upgraded under traffic. The tests build on each other. */
+/** The site of the guide of 0.7.0, set up by that release, and upgraded under traffic. The tests build on each other. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, type TestContext, test } from "node:test";
-import { earlierCheckout, earlierPackage, RELEASE_0_6 } from "../support/earlier-version.ts";
-import { readPage } from "../support/guide.ts";
+import { after, test, type TestContext } from "node:test";
+import { earlierCheckout, earlierPackage, RELEASE_0_7 } from "../support/earlier-version.ts";
 import { duringRequests } from "../support/https/load.ts";
 import { root, version } from "../support/package.ts";
 import { blockUnder, cgi, commandsIn, DOMAIN, openShop, shopProject, until } from "../support/rented/shop.ts";
 
-const oldPackage = earlierPackage(RELEASE_0_6, "0.6.0");
-const readOldPage = (page: string) => readFileSync(join(earlierCheckout(RELEASE_0_6), "docs", page), "utf8");
+const oldPackage = earlierPackage(RELEASE_0_7, "0.7.0");
+const readOldPage = (page: string) => readFileSync(join(earlierCheckout(RELEASE_0_7), "docs", page), "utf8");
 const oldGuide = readOldPage("install.md");
 const oldProject = shopProject(readOldPage);
 const names = ["one", "two", "three"];
@@ -43,32 +42,24 @@ async function underTraffic(t: TestContext, pages: string[], action: () => Promi
   await assertRows();
 }
 
-test("the client and the package of 0.6.0 set up the site of their guide", async () => {
-  // The repository's last commit has the tree of 0.6.0, until it is reverted.
-  execFileSync("git", ["archive", "--output", join(laptop.machine.root, "root/old.tar"), RELEASE_0_6], { cwd: root });
+test("the client and the package of 0.7.0 set up the site of their guide", async () => {
+  // The repository's last commit has the tree of 0.7.0, until it is reverted.
+  execFileSync("git", ["archive", "--output", join(laptop.machine.root, "root/old.tar"), RELEASE_0_7], { cwd: root });
   await laptop.machine.run(`set -e
-    ${GIT} rm -rq . && tar -C /srv/skein -xf old.tar && ${GIT} add -A && ${GIT} commit -qm 0.6.0
+    ${GIT} rm -rq . && tar -C /srv/skein -xf old.tar && ${GIT} add -A && ${GIT} commit -qm 0.7.0
     mv /srv/packages/* /root`);
   laptop.machine.copy(oldPackage, "srv/packages");
   write({
     ...oldProject,
-    // The jobs of that guide have no CA certificates.
-    ".env": oldProject[".env"].replace("https://s3.example.com/BUCKET", shop.plainBucket),
-    // That site has no volume for uploads.
-    "www/cgi-bin/notes": cgi('psql $DATABASE_URL -Atc "select n from notes"'),
     "www/cgi-bin/echo": cgi("cat"),
   });
   await shop.rentServers(...names);
-  // 0.6.0 did not need this library, so the upgrade must install it.
-  await onAll("dpkg --purge libatomic1");
-  for (const server of servers) server.download("libatomic1");
 
   for (const step of ["1.", "2.", "3."]) await follow(step, oldGuide);
-  await type("skein compose run -T app ./migrate");
   await assertRows();
   await visitor.serial(names, DOMAIN);
   assert.match(await follow("4.", oldGuide), /snapshot \w+ saved/);
-  assert.deepEqual(await runtimes(), ["runc", "runc", "runc"]);
+  assert.deepEqual(await runtimes(), ["crun", "crun", "crun"]);
   original = await containers();
   assert.equal(original.length, 6, "three proxies, two replicas and the database");
 });
@@ -80,8 +71,7 @@ test("the upgrade restarts no container, fails no request and keeps the certific
   const certificate = await visitor.serial(names, DOMAIN);
   await underTraffic(t, ["first"], async () => {
     assert.match(await type(upgradeHosts), /Upgraded 3 hosts/);
-    await until("the store is migrated", () => type("skein deploy --dry-run"));
-    await type("skein doctor");
+    await until("the store is migrated", () => type("skein doctor"));
   });
   assert.deepEqual(await containers(), original);
   assert.equal(await visitor.serial(names, DOMAIN), certificate);
@@ -106,28 +96,12 @@ test("a release and its rollback replace only the application", async (t) => {
   write({ "www/index.html": "first" });
 });
 
-test("the backup job still runs, and after the changelog's steps it continues its series over HTTPS", async (t) => {
+test("the backup job still runs, doctor finds nothing, and no alert has been sent", async (t) => {
   const before = await containers();
-  await underTraffic(t, ["first"], async () => {
-    assert.match(await type("skein job run shop_backup"), /snapshot \w+ saved/);
-    const [certificates] = /COPY --from=restic[^`]+/.exec(readFileSync(join(root, "CHANGELOG.md"), "utf8")) ?? [];
-    write({
-      "compose.yaml": oldProject["compose.yaml"].replace(/^( +)COPY .*$/m, `$&\n$1${certificates}`),
-      "pg-dump.yml": readPage("examples/pg-dump.yml"),
-      ".env": oldProject[".env"],
-    });
-    await type("skein deploy");
-    assert.match(await type("skein job run shop_backup"), /snapshot \w+ saved/);
-  });
-  assert.match(await type("skein job run shop_repository"), /3 snapshots/);
+  await underTraffic(t, ["first"], async () =>
+    assert.match(await type("skein job run shop_backup"), /snapshot \w+ saved/),
+  );
   assert.deepEqual(await containers(), before);
-});
-
-test("the proxies of this version take over, doctor finds nothing, and no alert has been sent", async (t) => {
-  const proxies = async () => (await containers()).filter((line) => !line.startsWith("/shop_"));
-  const before = await proxies();
-  await underTraffic(t, ["first"], () => type("skein https enable --email YOUR-EMAIL"));
-  assert.equal(new Set([...before, ...(await proxies())]).size, 6);
   await type("skein doctor");
   assert.deepEqual(alerts("problems"), []);
   const messages = shop.chat.bodies("/topic").length;

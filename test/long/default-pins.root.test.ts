@@ -1,5 +1,5 @@
 /**
- * A swarm of 0.6 is upgraded node by node while clients commit to PostgreSQL, and is then used as people use it every day.
+ * A swarm of 0.7 is upgraded node by node while clients commit to PostgreSQL, and is then used as people use it every day.
  * No stack file has a label unless Skein has asked for it.
  */
 import assert from "node:assert/strict";
@@ -8,13 +8,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { LabProject } from "../support/compose-project.ts";
-import { earlierDaemon } from "../support/earlier-version.ts";
+import { earlierDaemon, RELEASE_0_7 } from "../support/earlier-version.ts";
 import { TestLab } from "../support/lab.ts";
 import { POSTGRES_IMAGE, postgresArchive } from "../support/postgres.ts";
 import { switchDaemon } from "../support/switch-daemon.ts";
 import { despiteErrors, eventually } from "../support/wait.ts";
 
-const released = earlierDaemon("f2eb8beb");
+const released = earlierDaemon(RELEASE_0_7);
 const archive = await postgresArchive();
 const hosts = ["manager", "worker-1", "worker-2"];
 const cleanup = new AsyncDisposableStack();
@@ -108,7 +108,7 @@ before(async () => {
 });
 after(() => cleanup.disposeAsync());
 
-test("the upgrade restarts nothing, pins what runs, and makes nothing wait", async () => {
+test("the upgrade restarts nothing, keeps the pins, and makes nothing wait", async () => {
   const running = await containers();
   for (const host of hosts) {
     await switchDaemon(lab, host);

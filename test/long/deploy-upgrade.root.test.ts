@@ -4,14 +4,15 @@ import { after, before, test } from "node:test";
 import { bundledDir } from "../../src/base/process/programs.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { LabProject } from "../support/compose-project.ts";
-import { earlierCheckout, earlierDaemon } from "../support/earlier-version.ts";
+import { earlierCheckout, earlierDaemon, RELEASE_0_7 } from "../support/earlier-version.ts";
 import { TestLab } from "../support/lab.ts";
 import { startRegistry } from "../support/registry.ts";
 import { switchDaemon } from "../support/switch-daemon.ts";
 import { eventually } from "../support/wait.ts";
 
 const earlier = earlierCheckout("2274cd1c");
-const released = earlierDaemon("f2eb8beb");
+/** A running swarm cannot skip these releases. */
+const between = ["f2eb8beb", RELEASE_0_7].map(earlierDaemon);
 const hosts = ["manager", "worker-1"];
 const cleanup = new AsyncDisposableStack();
 let lab: TestLab;
@@ -63,7 +64,6 @@ before(async () => {
 });
 after(() => cleanup.disposeAsync());
 
-/** A running swarm cannot skip 0.6. */
 async function upgradeTo(program?: string): Promise<void> {
   for (const name of hosts) {
     await switchDaemon(lab, name, program);
@@ -74,7 +74,7 @@ async function upgradeTo(program?: string): Promise<void> {
 }
 
 test("the new command refuses the project on the daemons of 0.6", async () => {
-  await upgradeTo(released);
+  await upgradeTo(between[0]);
   const { code, stderr } = await project.tryDeploy("--yes");
   assert.equal(code, 1);
   assert.match(stderr, /is Skein 0\.6\.0 and does not support this command.*skein hosts upgrade/s);
@@ -82,6 +82,7 @@ test("the new command refuses the project on the daemons of 0.6", async () => {
 });
 
 test("the upgrade of the daemons and the next deploy restart nothing", async () => {
+  await upgradeTo(between[1]);
   await upgradeTo();
   await eventually("the store is migrated", async () => (await project.tryDeploy("--dry-run")).code === 0);
   await assertUnchanged();

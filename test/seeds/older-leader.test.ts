@@ -1,7 +1,12 @@
 /** Leadership passes back and forth between this version and an earlier one, in the middle of each kind of replacement. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SCHEMA_VERSION, schemaPlugin, storedSchemaVersion } from "../../src/swarm/specs/schema-version.ts";
+import {
+  SCHEMA_VERSION,
+  schemaPlugin,
+  schemaVersionAfter,
+  storedSchemaVersion,
+} from "../../src/swarm/specs/schema-version.ts";
 import type { SimCluster } from "../sim/cluster/cluster.ts";
 import { leaderCode } from "../sim/cluster/leader.ts";
 import { isUp, type Observer } from "../sim/invariants/observer.ts";
@@ -11,12 +16,12 @@ import type { Definition } from "../sim/scenario/workload.ts";
 import { simulate } from "../sim/simulate.ts";
 import { runScript } from "../sim/volume-rules/script.ts";
 import { playUpgrade, upgrades } from "../sim/volume-rules/upgrade.ts";
-import { RELEASE_0_6, RELEASE_0_7 } from "../support/earlier-version.ts";
+import { RELEASE_0_7 } from "../support/earlier-version.ts";
 import { current, leaderCodeOf } from "./older-leader.ts";
 
-/** A swarm of 0.6, whose manager `m2` has not been upgraded. */
+/** A swarm of 0.7, whose manager `m2` has not been upgraded. */
 function beforeUpgrade(cluster: SimCluster): void {
-  cluster.schemaVersion = 0;
+  cluster.schemaVersion = schemaVersionAfter("volumes");
   cluster.host("m2").lacksFeatures.add(schemaPlugin.name);
 }
 
@@ -60,11 +65,10 @@ const cases: Record<string, Pick<Scenario, "stack" | "steps"> & { result: RegExp
 
 for (const [name, { stack, steps, result }] of Object.entries(cases)) {
   test(`${name} keeps every invariant and ends`, async (t) => {
-    const versions = [current, await leaderCodeOf(RELEASE_0_6)];
+    const versions = [current, await leaderCodeOf(RELEASE_0_7)];
     let term = 0;
     t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
-    // Until the migration, this version starts no new slot on a volume.
-    for (const first of stack.a?.mount ? [1] : [0, 1]) {
+    for (const first of [0, 1]) {
       for (const [seed, wait] of [0, 0.5, 2, 4].entries()) {
         term = first;
         const elections: Step[] = Array(4).fill({ fault: "leader change", wait: 4 + wait });
@@ -100,7 +104,7 @@ const withVolumes: Record<string, Scenario["stack"]> = {
 
 for (const [name, stack] of Object.entries(withVolumes)) {
   test(`the upgrade of ${name} restarts nothing, and then the same tasks run after an update`, async (t) => {
-    let code = await leaderCodeOf(RELEASE_0_6);
+    let code = await leaderCodeOf(RELEASE_0_7);
     t.mock.method(leaderCode, "next", () => code);
     await runScript(
       stack,
@@ -222,7 +226,7 @@ const handovers: Record<string, Handover> = {
 
 for (const [name, handover] of Object.entries(handovers)) {
   test(name, async (t) => {
-    const versions = [current, await leaderCodeOf(RELEASE_0_6)];
+    const versions = [current, await leaderCodeOf(RELEASE_0_7)];
     let term = handover.first === "current" ? 0 : 1;
     t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
     let found = { serving: -1, message: "" };
@@ -248,7 +252,7 @@ for (const [name, handover] of Object.entries(handovers)) {
 }
 
 test("the store is migrated once the last manager is upgraded, and again after a restore; no task restarts", async (t) => {
-  const older = await leaderCodeOf(RELEASE_0_6);
+  const older = await leaderCodeOf(RELEASE_0_7);
   let term = 0;
   t.mock.method(leaderCode, "next", () => (term++ === 0 ? older : current));
   const versions: number[] = [];
@@ -267,6 +271,6 @@ test("the store is migrated once the last manager is upgraded, and again after a
   const stack = { a: web, b: { mount: "volume", stay: true } } as const;
   const { violations } = await simulate({ seed: 1, stack, steps }, { beforeStart: beforeUpgrade, afterStep });
   assert.deepEqual(violations, []);
-  assert.deepEqual(versions, [0, SCHEMA_VERSION, SCHEMA_VERSION]);
+  assert.deepEqual(versions, [schemaVersionAfter("volumes"), SCHEMA_VERSION, SCHEMA_VERSION]);
   assert.equal(taskSets.size, 1);
 });

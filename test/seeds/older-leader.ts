@@ -6,25 +6,16 @@ import { forwardedWrites } from "../../src/swarm/manager/membership/leadership/w
 import type { Entry, StoreBackend } from "../../src/swarm/store/backend.ts";
 import { decodeObject, encode } from "../../src/swarm/store/objects.ts";
 import { leaderCode } from "../sim/cluster/leader.ts";
-import { earlierCheckout, RELEASE_0_6 } from "../support/earlier-version.ts";
+import { earlierCheckout } from "../support/earlier-version.ts";
 import { VirtualClock } from "../support/virtual-clock.ts";
 
-const modulesOf = (commit: string) => [
+const files = [
   "store/objects",
   "store/store",
-  ...(commit === RELEASE_0_6
-    ? [
-        "manager/dispatcher/dispatcher",
-        "manager/volume-moves/mover",
-        "manager/control-loops",
-        "manager/control/control",
-      ]
-    : [
-        "manager/serving/dispatcher/dispatcher",
-        "manager/deciding/data/moves/mover",
-        "manager/host/control-loops",
-        "manager/serving/control/control",
-      ]),
+  "manager/serving/dispatcher/dispatcher",
+  "manager/deciding/data/moves/mover",
+  "manager/host/control-loops",
+  "manager/serving/control/control",
 ];
 
 export const current = leaderCode.next();
@@ -32,7 +23,7 @@ export const current = leaderCode.next();
 /** What `leaderCode.next` must return for a leader of that commit. */
 export async function leaderCodeOf(commit: string): Promise<typeof current> {
   const checkout = earlierCheckout(commit);
-  const modules = await Promise.all(modulesOf(commit).map((file) => import(`${checkout}/src/swarm/${file}.ts`)));
+  const modules = await Promise.all(files.map((file) => import(`${checkout}/src/swarm/${file}.ts`)));
   const older = Object.assign({}, ...modules);
   const olderProtocol = await import(`${checkout}/gen/docker/swarmkit/dispatcher_pb.js`);
 

@@ -6,7 +6,6 @@ import { madeOnce } from "./fixture-cache.ts";
 
 const root = join(import.meta.dirname, "../..");
 
-export const RELEASE_0_6 = "f2eb8beb";
 export const RELEASE_0_7 = "c44ff807";
 
 /** Returns the path of its `skeind`. */

@@ -1,5 +1,4 @@
 /** /skein/v1/slots: where each stateful slot has its data. */
-import { schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import { statefulSlots } from "../../swarm/volumes/stateful-slots.ts";
 import { isBindPath } from "../../swarm/volumes/storage.ts";
@@ -19,8 +18,9 @@ export function slotRoutes(api: SwarmApi): ApiRoute[] {
       const name = query.string("service");
       const services = name === "" ? control.services() : [findService(control, name)];
       const old = query.bool("oldCopies") ? await api.oldCopies?.(NODE_TIMEOUT_MS) : undefined;
-      const namesPins = query.bool("pinnedVolumes") && control.cluster().schemaVersion >= schemaVersionAfter("volumes");
-      const pinned = namesPins && new Set(control.pins().flatMap(({ source }) => (isBindPath(source) ? [] : source)));
+      const pinned =
+        query.bool("pinnedVolumes") &&
+        new Set(control.pins().flatMap(({ source }) => (isBindPath(source) ? [] : source)));
       const list: StatefulSlotList = {
         slots: statefulSlots(control, services, old?.copies ?? []),
         unreachable: old?.unreachable ?? [],

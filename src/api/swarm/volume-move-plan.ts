@@ -18,10 +18,8 @@ import { checkBeforeCopy } from "../../swarm/manager/deciding/data/pins/start-ch
 import { canCheck } from "../../swarm/manager/deciding/orchestrator/fetching/fetch-rules.ts";
 import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/common/tasks.ts";
 import { hasFeature } from "../../swarm/specs/features.ts";
-import { knownSchemaVersion, schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
-import { heldImageVolumes } from "../../swarm/volumes/image-volumes.ts";
 import type { MoveNodes, StoredMovePlan } from "../../swarm/volumes/move-status.ts";
 import type { MoveRefusal, VolumeMovePlan } from "../../swarm/volumes/move-views.ts";
 import type { NodeSurvey, VolumeSurvey } from "../../swarm/volumes/transfers.ts";
@@ -100,16 +98,6 @@ function judgeTarget({ freeBytes, volumes }: NodeSurvey, node: string, bytes: nu
   });
   if (freeBytes >= needed) return refusals;
   return [...refusals, refusal(`${node} has ${formatSize(freeBytes)} free, and needs ${formatSize(needed)}`)];
-}
-
-/** A node of 0.6 would mount an anonymous volume over the files of an image's VOLUME. */
-function hiddenFiles(source: NodeSurvey | undefined, target: Node): MoveRefusal[] {
-  if (knownSchemaVersion(target) >= schemaVersionAfter("volumes")) return [];
-  return (source?.volumes ?? []).flatMap(({ name, labels }) =>
-    heldImageVolumes(labels).map((path) =>
-      refusal(`${nodeNameOf(target)} would hide the files that volume ${name} has at ${path}: upgrade Skein there`),
-    ),
-  );
 }
 
 async function checkStart(nodes: MoveNodes, node: Node, { restarts, volumes }: StoredMovePlan): Promise<MoveRefusal[]> {
@@ -191,10 +179,7 @@ export async function previewMove(
   });
   const inspectTarget = async (node: Node, plan: StoredMovePlan): Promise<Findings> => {
     if (node.id === sourceNodeId) return { refusals: [] };
-    const found = await inspect(nodes, node, volumes, false, (survey, name) => [
-      ...judgeTarget(survey, name, bytes),
-      ...hiddenFiles(source.survey, node),
-    ]);
+    const found = await inspect(nodes, node, volumes, false, (survey, name) => judgeTarget(survey, name, bytes));
     // `checkStart` sends the tasks with their environment variables, which a node excluded by constraints must not see.
     if (plan.refusals.length > 0) return found;
     return { ...found, refusals: [...found.refusals, ...(await checkStart(nodes, node, plan))] };

@@ -109,12 +109,3 @@ export const domainsOf = (labels: Labels = {}): string[] => [...new Set(claimsOf
 /** The secret that a service's label names for one of its claims. A redirect needs no password. */
 export const secretOfClaim = (labels: Labels, label: SecretLabel, { redirect }: DomainClaim): string | undefined =>
   label === PASSWORD_LABEL && redirect !== undefined ? undefined : labels[label];
-
-/** Whether version 0.6 would discard one of the domain labels. Its nodes then close that port to the proxy. */
-export const hasPathOrWildcard = (labels: Labels = {}): boolean =>
-  claimsOf(labels).some(({ domain, redirect }) => redirect === undefined && isWildcardDomain(domain)) ||
-  domainLabels(labels).some(({ label }) => labels[label]?.includes("/"));
-
-/** Whether a manager needs the feature `https-routes` for these labels. */
-export const usesHttpsRoutes = (labels: Labels = {}): boolean =>
-  PASSWORD_LABEL in labels || REDIRECTS_LABEL in labels || hasPathOrWildcard(labels);

@@ -7,7 +7,6 @@ import { call, type EngineAddress, engineRequest } from "../../base/engine-clien
 import { messageOf } from "../../base/errors.ts";
 import { anything, bool, type Decoder, dict, int, list, str, struct } from "../../base/go-json.ts";
 import { type PathSummary, summarizePath } from "../../base/storage/path-summary.ts";
-import { schemaPlugin, schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
 import { heldImageVolumes } from "../../swarm/volumes/image-volumes.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import { readProjectRecord } from "./project-record.ts";
@@ -138,9 +137,6 @@ export async function surveySwarm(
       address: Status.Addr,
       acceptsTasks: Status.State === "ready" && Spec.Availability === "active",
       runsDocker: !Description.Engine.Plugins.some(({ Type, Name }) => Type === "Manager" && Name === "skein"),
-      isOutdated: !Description.Engine.Plugins.some(
-        ({ Type, Name }) => Type === schemaPlugin.type && Number(Name) >= schemaVersionAfter("volumes"),
-      ),
       memoryBytes: Description.Resources.MemoryBytes,
       traits: {
         role: Spec.Role,

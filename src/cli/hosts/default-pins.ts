@@ -4,8 +4,8 @@ import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { serviceSpec, serviceSpecToProto } from "../../api/swarm/convert/service.ts";
 import { call } from "../../base/engine-client.ts";
 import { list, str, struct } from "../../base/go-json.ts";
-import { announceDefaultPins, announceDirectoryPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
-import { type MigrationName, schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
+import { announceDirectoryPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
+import { schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
 import type { ExistingSwarm, ListedNode } from "./swarm.ts";
 
 const serviceList = list(struct({ ID: str, Spec: serviceSpec }));
@@ -14,14 +14,12 @@ const serviceList = list(struct({ ID: str, Spec: serviceSpec }));
 export async function defaultPinLines(
   swarm: Pick<ExistingSwarm, "manager"> & { nodes: readonly Pick<ListedNode, "isManager" | "schemaVersion">[] },
 ): Promise<string[]> {
-  const isDue = (name: MigrationName) =>
-    swarm.nodes.some((node) => node.isManager && node.schemaVersion < schemaVersionAfter(name));
-  if (!isDue("databases")) return [];
+  const isDue = swarm.nodes.some((node) => node.isManager && node.schemaVersion < schemaVersionAfter("databases"));
+  if (!isDue) return [];
   const services = serviceList(await call(swarm.manager, { path: "/services" }), "").map(({ ID, Spec }) =>
     create(ServiceSchema, { id: ID, spec: serviceSpecToProto(Spec) }),
   );
-  const changes = [...(isDue("volumes") ? announceDefaultPins(services) : []), ...announceDirectoryPins(services)];
-  return changes.flatMap(({ change, remedy }) => [
+  return announceDirectoryPins(services).flatMap(({ change, remedy }) => [
     `Once all managers are upgraded, ${change}`,
     `  To keep the earlier behaviour: ${remedy}.`,
   ]);

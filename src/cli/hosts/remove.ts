@@ -84,8 +84,6 @@ async function planRemoval(sessions: HostSessions, given: string, flags: RemoveF
   const formerManager = node && (node.isManager || node.isMember) ? node.name : swarm.pendingRotation;
   if (!node && !formerManager) throw notFound(`the swarm has no node ${given}; see docker node ls`);
   if (node) refuseProblems(quorumProblems(node, swarm.nodes));
-  const outdated = swarm.nodes.filter(({ isMember, isReady, schemaVersion }) => isMember && isReady && !schemaVersion);
-  refuseProblems(outdated.map(({ name }) => `the manager ${name} runs Skein 0.6; run skein hosts upgrade first`));
   const logins = knownLogins(swarm);
   const keepers: SurveyedHost[] = [];
   for (const other of swarm.nodes.filter((other) => formerManager && other !== node && other.isManager))

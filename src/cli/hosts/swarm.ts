@@ -1,6 +1,6 @@
 /** Reads and changes a swarm through the Engine API. Tokens travel only in the bodies of requests. */
 import { call, type EngineAddress } from "../../base/engine-client.ts";
-import { invalid, messageOf, SkeinError, unavailable } from "../../base/errors.ts";
+import { invalid, messageOf, unavailable } from "../../base/errors.ts";
 import { anything, bool, dict, int, list, str, struct } from "../../base/go-json.ts";
 import { type DefaultEncryption, ENCRYPTION_PATH } from "../../base/net/default-encryption.ts";
 import { splitHostPort } from "../../base/net/host-port.ts";
@@ -8,6 +8,7 @@ import { systemClock } from "../../base/time/clock.ts";
 import { formatSeconds } from "../../base/time/duration.ts";
 import { pollUntil, retryOnError } from "../../base/time/repeat.ts";
 import { isGeneratedRoot } from "../../swarm/ca/certificates.ts";
+import { outdatedNodeRefusal } from "../../swarm/specs/oldest-version.ts";
 import { schemaPlugin } from "../../swarm/specs/schema-version.ts";
 
 /** A label of the swarm: the host names that its first `hosts add` has yet to promote, so that a second run finishes. */
@@ -95,17 +96,15 @@ export async function listNodes(manager: EngineAddress) {
   }));
 }
 
-/** Skein 0.6 has neither the route nor a default. */
-async function readDefaultEncryption(manager: EngineAddress): Promise<DefaultEncryption> {
-  try {
-    return encryptionShape(await call(manager, { path: ENCRYPTION_PATH }), "").default === "wireguard"
-      ? "wireguard"
-      : "none";
-  } catch (error) {
-    if (error instanceof SkeinError && error.code === "notFound") return "none";
-    throw error;
-  }
-}
+const readDefaultEncryption = async (manager: EngineAddress): Promise<DefaultEncryption> =>
+  encryptionShape(await call(manager, { path: ENCRYPTION_PATH }), "").default === "wireguard" ? "wireguard" : "none";
+
+/** An upgraded manager would refuse these nodes. */
+export const outdatedNodeProblems = (nodes: readonly Pick<ListedNode, "name" | "version">[]): string[] =>
+  nodes.flatMap(({ name, version }) => {
+    const refusal = outdatedNodeRefusal(version);
+    return refusal ? `${name} ${refusal}; first upgrade the swarm to 0.7, with the skein command of that release` : [];
+  });
 
 export function readRoot(swarm: unknown) {
   const { TLSInfo, RootRotationInProgress, Spec } = rootShape(swarm, "");
@@ -120,6 +119,8 @@ export async function readExistingSwarm(manager: EngineAddress) {
   const engine = await readHostEngine(manager);
   if (!engine.version)
     throw invalid("the selected engine is not Skein; to convert a Docker swarm, see skein takeover --help");
+  const [outdated] = outdatedNodeProblems([{ name: "the manager", version: engine.version }]);
+  if (outdated) throw invalid(outdated);
   const swarm = await call(manager, { path: "/swarm" });
   const { ID, DataPathPort, DefaultAddrPool, JoinTokens, Spec } = swarmShape(swarm, "");
   const networks = list(networkShape)(await call(manager, { path: "/networks" }), "");

@@ -4,7 +4,6 @@ import { invalid, messageOf, SkeinError, unavailable } from "../../base/errors.t
 import { str, struct } from "../../base/go-json.ts";
 import { compareVersions } from "../../base/process/programs.ts";
 import { count } from "../../base/text.ts";
-import { outdatedNodeRefusal } from "../../swarm/specs/oldest-version.ts";
 import { confirmChange } from "../confirm.ts";
 import { print } from "../follow.ts";
 import { writeStdout } from "../output.ts";
@@ -19,7 +18,7 @@ import { rememberLogin } from "./logins.ts";
 import { type HostPackage, packagesFor, packagesText } from "./packages.ts";
 import { type HostsFlags, obstaclesOf, unlessIgnored } from "./preflight.ts";
 import { HostSessions, parseLogin } from "./session.ts";
-import { type ExistingSwarm, type ListedNode, nodeTrouble, waitForNode } from "./swarm.ts";
+import { type ExistingSwarm, type ListedNode, nodeTrouble, outdatedNodeProblems, waitForNode } from "./swarm.ts";
 
 interface Upgrade {
   readonly node: ListedNode;
@@ -69,15 +68,6 @@ async function upgradeInTurn(
       });
     }
   }
-}
-
-/** The first upgraded manager would refuse these nodes. A node that is alone can skip releases. */
-export function outdatedNodeProblems(nodes: readonly Pick<ListedNode, "name" | "version">[]): string[] {
-  if (nodes.length < 2) return [];
-  return nodes.flatMap(({ name, version }) => {
-    const refusal = outdatedNodeRefusal(version);
-    return refusal ? `${name} ${refusal}; first upgrade the swarm to 0.6, with the skein command of that release` : [];
-  });
 }
 
 export async function upgradeHosts(logins: readonly string[], flags: HostsFlags): Promise<void> {

@@ -17,13 +17,13 @@ import { type StackUpload, TOOL_DIR, withUserPaths } from "./upload.ts";
 /** The CLI asks a registry about each image, and one that is unreachable takes a while. */
 const TIMEOUT_MS = 600_000;
 const MAX_OUTPUT_BYTES = 4 << 20;
+/** Earlier ones know only the file formats up to 3.9. */
+const OLDEST_CLI = 23;
 const STACK_FILE = ".stack-file.yml";
 
 export interface DockerCli {
   readonly path: string;
   readonly libraries: readonly string[];
-  /** Whether it knows only the file formats up to 3.9, and needs the key `version`. */
-  readonly isLegacy: boolean;
 }
 
 function execute(
@@ -61,13 +61,12 @@ export async function findDockerCli(): Promise<DockerCli> {
   const major = /^Docker version (\d+)\./.exec(version.stdout)?.[1];
   if (major === undefined)
     throw new SkeinError("unavailable", `stack files need Docker's CLI, and ${path} is another program`);
-  return { path, libraries: linked.stdout.match(/(?<=^\s*|=> )\/\S+/gm) ?? [], isLegacy: Number(major) < 23 };
-}
-
-/** Adds the `version` key that a legacy CLI requires. It is appended, so that line numbers in errors stay correct. */
-function withVersion(file: string, cli: DockerCli): string {
-  const needsVersion = cli.isLegacy && /^services\s*:/m.test(file) && !/^\uFEFF?["']?version["']?\s*:/m.test(file);
-  return needsVersion ? `${file}${file.endsWith("\n") ? "" : "\n"}version: "3.9"\n` : file;
+  if (Number(major) < OLDEST_CLI)
+    throw new SkeinError(
+      "unavailable",
+      `stack files need Docker's CLI ${OLDEST_CLI} or later, and ${path} is ${major}`,
+    );
+  return { path, libraries: linked.stdout.match(/(?<=^\s*|=> )\/\S+/gm) ?? [] };
 }
 
 /** Fills the private root directory with the CLI, its libraries and the uploaded files. */
@@ -84,7 +83,7 @@ async function populate(root: string, cli: DockerCli, upload: StackUpload): Prom
     const target = await place(to);
     await link(source, target).catch(() => copyFile(source, target));
   }
-  const file = Buffer.from(withVersion(upload.file, cli));
+  const file = Buffer.from(upload.file);
   for (const [path, content] of [[join(upload.directory, STACK_FILE), file] as const, ...upload.files]) {
     try {
       // Never overwrite a file: the CLI and its libraries may be hard links to the host's own files.

@@ -62,12 +62,10 @@ class Declarations {
 
 interface Context {
   readonly stack: RunningStack;
-  /** Whether the CLI knows keys that format 3.9 lacks. */
-  readonly isModern: boolean;
   readonly declared: Record<"networks" | "volumes" | "secrets" | "configs", Declarations>;
 }
 
-function mount(value: unknown, { stack, declared, isModern }: Context): Section {
+function mount(value: unknown, { stack, declared }: Context): Section {
   const get = reader(value);
   const name = String(get("Source") ?? "");
   const isOwn = valueAt(get("VolumeOptions.Labels"), [STACK_LABEL]) === stack.name;
@@ -87,13 +85,13 @@ function mount(value: unknown, { stack, declared, isModern }: Context): Section 
     bind: section({ propagation: get("BindOptions.Propagation") }),
     volume: section({
       nocopy: get("VolumeOptions.NoCopy"),
-      subpath: isModern ? get("VolumeOptions.Subpath") : undefined,
+      subpath: get("VolumeOptions.Subpath"),
     }),
     tmpfs: section({ size: get("TmpfsOptions.SizeBytes") }),
   });
 }
 
-function attachment(value: unknown, service: string, { stack, declared, isModern }: Context): [string, Section] {
+function attachment(value: unknown, service: string, { stack, declared }: Context): [string, Section] {
   const get = reader(value);
   const found = stack.networks.find(({ Id }) => Id === get("Target"));
   const network = reader(found);
@@ -113,7 +111,7 @@ function attachment(value: unknown, service: string, { stack, declared, isModern
   // Drop the last alias if it is the service's name, because the CLI appends that itself.
   const aliases = listAt(value, "Aliases").filter((alias, at, all) => alias !== service || at < all.length - 1);
   const key = declared.networks.keyOf(found?.Name ?? String(get("Target")), declaration);
-  return [key, section({ aliases, driver_opts: isModern ? get("DriverOpts") : undefined })];
+  return [key, section({ aliases, driver_opts: get("DriverOpts") })];
 }
 
 /** Converts a reference to a secret or config. The content stays in the swarm, so the file declares it as external. */
@@ -191,7 +189,6 @@ function service(spec: unknown, name: string, context: Context): Section {
   const get = reader(container);
   const all = reader(spec);
   const health = reader(valueAt(container, ["Healthcheck"]));
-  const modern = (value: unknown) => (context.isModern ? value : undefined);
   const spelled = valueAt(spec, ["Labels", IMAGE_LABEL]);
   return section({
     // The image keeps its digest, if it has one, because the tag may have moved since the deploy.
@@ -224,7 +221,7 @@ function service(spec: unknown, name: string, context: Context): Section {
       interval: duration(health("Interval")),
       timeout: duration(health("Timeout")),
       start_period: duration(health("StartPeriod")),
-      start_interval: modern(duration(health("StartInterval") || undefined)),
+      start_interval: duration(health("StartInterval") || undefined),
       retries: health("Retries"),
     }),
     stop_signal: get("StopSignal"),
@@ -242,7 +239,7 @@ function service(spec: unknown, name: string, context: Context): Section {
         .map(reader)
         .map((limit) => [limit("Name"), { soft: limit("Soft") ?? 0, hard: limit("Hard") ?? 0 }]),
     ),
-    oom_score_adj: modern(get("OomScoreAdj") || undefined),
+    oom_score_adj: get("OomScoreAdj") || undefined,
     dns: get("DNSConfig.Nameservers"),
     dns_search: get("DNSConfig.Search"),
     extra_hosts: listAt(container, "Hosts").flatMap((line) => {
@@ -254,7 +251,7 @@ function service(spec: unknown, name: string, context: Context): Section {
   });
 }
 
-export function stackFileOf(stack: RunningStack, isModern: boolean): string {
+export function stackFileOf(stack: RunningStack): string {
   const declarations = () => new Declarations(stack.name);
   const declared = {
     networks: declarations(),
@@ -264,10 +261,9 @@ export function stackFileOf(stack: RunningStack, isModern: boolean): string {
   };
   const services = stack.services.map(({ Spec }) => {
     const name = Spec.Name.startsWith(`${stack.name}_`) ? Spec.Name.slice(stack.name.length + 1) : Spec.Name;
-    return [name, service(Spec, name, { stack, isModern, declared })];
+    return [name, service(Spec, name, { stack, declared })];
   });
   const file = {
-    ...(!isModern && { version: "3.9" }),
     services: Object.fromEntries(services),
     ...section(
       Object.fromEntries(Object.entries(declared).map(([kind, { entries }]) => [kind, Object.fromEntries(entries)])),

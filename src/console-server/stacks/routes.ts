@@ -49,7 +49,7 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
     consoleRoute("admin", "GET", "/api/stacks/:name/compose", async ({ params: { name = "" }, signal }) => {
       const [cli, stack] = await prepare(name);
       if (stack.services.length === 0) throw notFound(`stack ${name} not found`);
-      const file = stackFileOf(stack, !cli.isLegacy);
+      const file = stackFileOf(stack);
       const omitted = await planUpload(target, cli, stack, parseUpload({ file }), signal).then(omissions, (error) => [
         `unknown, because the file cannot be deployed as it is: ${messageOf(error)}`,
       ]);

@@ -11,7 +11,7 @@ import { httpsCalls } from "../calls/https-calls.ts";
 import { requiredEncryptionOf } from "../manager/deciding/overlay/encryption.ts";
 import { meets, parseConstraints } from "../manager/deciding/scheduler/constraints.ts";
 import { networkIdsOf } from "../policy/specs.ts";
-import { allManagersSupport, hasFeature } from "../specs/features.ts";
+import { hasFeature } from "../specs/features.ts";
 import { isIngress } from "../specs/ingress.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import { versionOf } from "../store/objects.ts";
@@ -105,7 +105,7 @@ export async function planHttps(manager: HttpsManager, given: GivenOptions): Pro
   const unfit = unfitNodes(control).map(nodeNameOf);
   if (unfit.length > 0) {
     warnings.push(
-      `no proxy and no task with a domain runs on ${shown(unfit)}, for lack of this version of Skein or of network policy; repeat this command after an upgrade`,
+      `no proxy and no task with a domain runs on ${shown(unfit)}, for lack of Skein or of network policy; repeat this command once that has changed`,
     );
   }
   const directory = await manager.readDirectory(options);
@@ -168,8 +168,7 @@ export async function enableHttps(manager: HttpsManager, given: GivenOptions, di
     network = await control.createNetwork(proxyNetworkSpec(choice.encryption));
   }
   const exclusions = unfitNodes(control).map(({ id }) => `node.id!=${id}`);
-  const hasRelayPorts = allManagersSupport(control.nodes(), "https-routes");
-  const spec = proxyServiceSpec(image, [...options.constraints, ...exclusions], network.id, hasRelayPorts);
+  const spec = proxyServiceSpec(image, [...options.constraints, ...exclusions], network.id);
   const existing = proxyService(control);
   const warnings = await manager.pinImage(spec, existing);
   const { id: serviceId } = existing

@@ -49,18 +49,12 @@ const confined = (image: string, script: string) => ({
   stopSignal: "SIGUSR1",
 });
 
-/** `hasRelayPorts` needs a leader whose configuration listens on them. */
-export function proxyServiceSpec(
-  image: string,
-  constraints: readonly string[],
-  networkId: string,
-  hasRelayPorts: boolean,
-): ServiceSpec {
-  const portName = (scheme: keyof typeof relayPorts) => (hasRelayPorts ? relayPortName(relayPorts[scheme]) : scheme);
+export function proxyServiceSpec(image: string, constraints: readonly string[], networkId: string): ServiceSpec {
+  const portName = (scheme: keyof typeof relayPorts) => relayPortName(relayPorts[scheme]);
   const container = {
     ...confined(image, startScript),
     // A port's new name alone would replace no task.
-    env: hasRelayPorts ? ["SKEIN_RELAY_PORTS=true"] : [],
+    env: ["SKEIN_RELAY_PORTS=true"],
     mounts: [
       { type: Mount_Type.TMPFS, target: PROXY_DIRECTORY, tmpfsOptions: { sizeBytes: 64n << 20n, mode: 0o1777 } },
     ],

@@ -6,21 +6,17 @@ import {
   CERTIFICATE_LABEL,
   domainsOf,
   HTTPS_PROXY,
-  hasPathOrWildcard,
   isProxyNetwork,
   PASSWORD_LABEL,
   PROXY_NETWORK_LABEL,
   type SecretLabel,
   secretLabels,
-  usesHttpsRoutes,
 } from "../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { isDenyNetwork, POLICY_DEFAULT_LABEL } from "../../base/policy/labels.ts";
-import { shown } from "../../base/text.ts";
-import { isDesiredRunning, isJob } from "../manager/common/tasks.ts";
+import { isJob } from "../manager/common/tasks.ts";
 import { networkIdsOf } from "../policy/specs.ts";
-import { hasFeature, managersLacking } from "../specs/features.ts";
-import { nameOf, nodeNameOf } from "../status/names.ts";
+import { nameOf } from "../status/names.ts";
 import { isInternalSecret } from "../store/internal-secrets.ts";
 import type { Reader } from "../store/memory.ts";
 import { certificateInSecret } from "./certificate.ts";
@@ -43,19 +39,6 @@ const hasOwnNetwork = (spec: ServiceSpec, view: Reader): boolean =>
     const { name, labels } = view.get("network", id)?.spec?.annotations ?? {};
     return name !== "bridge" && !isProxyNetwork(labels);
   });
-
-/** A label applies at once, so the nodes that run the service must understand it too. */
-function* versionProblems(spec: ServiceSpec, view: Reader, stored: Service | undefined): Generator<string> {
-  if (!usesHttpsRoutes(labelsOf(spec))) return;
-  const tasks = stored && hasPathOrWildcard(labelsOf(spec)) ? view.tasksOfService(stored.id) : [];
-  const hosts = tasks.filter(isDesiredRunning).flatMap(({ nodeId }) => view.get("node", nodeId) ?? []);
-  const old = [
-    ...managersLacking(view.all("node"), "https-routes"),
-    ...hosts.filter((node) => !hasFeature(node, "https-routes")),
-  ];
-  if (old.length > 0)
-    yield `paths, wildcards, redirects and passwords of domains need this version of Skein; upgrade ${shown([...new Set(old.map(nodeNameOf))])}`;
-}
 
 /** A deploy updates its services in any order, so some conflicts within a stack must be accepted for a moment. */
 function* conflictsWith(other: Service, spec: ServiceSpec, stored: Service | undefined): Generator<string> {
@@ -85,7 +68,6 @@ function* problemsOf(spec: ServiceSpec, view: Reader, stored: Service | undefine
     yield `network ${HTTPS_PROXY} only brings the proxy's requests in, so the service also needs an overlay network of its ` +
       "own: create one with 'docker network create --driver overlay NAME' and add it, or in a stack file also list 'default'";
   }
-  yield* versionProblems(spec, view, stored);
   const others = domains.length === 0 ? [] : view.all("service").filter(({ id }) => id !== stored?.id);
   yield* claimProblems(
     labels,

@@ -1,13 +1,11 @@
 /**
- * Every feature that a node can announce. What this version announces, where tasks are scheduled, which nodes can be
- * promoted, and the table in docs/internals/protocols.md all follow from it. Pure.
+ * Every feature that a node can announce. What this version announces, where tasks are scheduled, and the table
+ * in docs/internals/protocols.md all follow from it. Pure.
  */
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { labelRequirements } from "../../base/labels/values.ts";
-import { hasPathOrWildcard, isProxyNetwork, usesHttpsRoutes } from "../../base/net/https-labels.ts";
-import { hasRelayPort } from "../../base/net/relay-port.ts";
+import { isProxyNetwork } from "../../base/net/https-labels.ts";
 import { needsPolicy } from "../policy/specs.ts";
-import { nameOf } from "../status/names.ts";
 import { containerOf } from "./image-pin.ts";
 import { isOneOff } from "./one-off.ts";
 
@@ -18,8 +16,6 @@ export interface FeatureDefinition {
   readonly condition?: string;
   /** Says why the task cannot run on a node without the feature. `service ps` appends "on 2 nodes" to the text. */
   readonly taskObstacle?: (task: Task) => string | undefined;
-  /** Says how a manager without the feature would harm the service. Such a node cannot be promoted. */
-  readonly managerHazard?: (service: Service) => string | undefined;
 }
 
 /** Creates the `taskObstacle` of a feature that service labels require. The label table says which labels do. */
@@ -68,24 +64,9 @@ export const featureTable = {
     help: "runs backup and restore jobs; as a manager, places them on the node that has the data",
     taskObstacle: labelObstacle("volume-access"),
   },
-  "job-schedule": {
-    help: "as a manager, runs jobs on their schedule",
-  },
-  "schedule-steps": {
-    help: "as a manager, reads schedules with a step after a single value, such as `0/6`",
-  },
-  alerts: {
-    help: "as a manager, posts the alerts of `skein alerts` and keeps their URLs secret",
-  },
-  "service-stop": {
-    help: "as a manager, honours `skein compose stop`",
-  },
   "one-off": {
     help: "runs the commands of `skein compose run`; as a manager, removes them afterwards",
     taskObstacle: (task) => (isOneOff(task.serviceAnnotations) ? "skein compose run not supported" : undefined),
-  },
-  "service-pin": {
-    help: "as a manager, honours `skein service pin`",
   },
   "port-wait": {
     help: "reports on which of its successor's ports a task does not listen; as a manager, has the successor wait for the others",
@@ -114,13 +95,6 @@ export const featureTable = {
   },
   "https-routes": {
     help: "runs services whose domains have paths or wildcards; as a manager, also serves redirects, passwords and the addresses of IPv6 clients",
-    taskObstacle: ({ serviceAnnotations }) =>
-      hasPathOrWildcard(serviceAnnotations?.labels) ? "paths and wildcards in domains not supported" : undefined,
-    managerHazard(service) {
-      if (hasRelayPort(service.spec?.endpoint?.ports)) return "would close the HTTPS proxy to IPv6 clients";
-      if (!usesHttpsRoutes(service.spec?.annotations?.labels)) return undefined;
-      return `would serve ${nameOf(service)} without its paths, wildcards, redirects or password`;
-    },
   },
 } satisfies Record<string, FeatureDefinition>;
 

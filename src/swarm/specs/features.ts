@@ -2,7 +2,7 @@
  * The rules that follow from the feature table. A node lists its features among its plugins, so Docker's nodes and
  * older versions of Skein never get work that they would do wrongly. This file does no I/O.
  */
-import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { type DeviceFeature, deviceRequirements } from "./devices.ts";
 import { type ConditionalFeature, type FeatureName, knownFeatures } from "./feature-table.ts";
@@ -42,18 +42,3 @@ const canLead = (node: Node): boolean =>
  */
 export const managersLacking = (nodes: readonly Node[], feature: FeatureName): Node[] =>
   nodes.filter((node) => canLead(node) && node.description !== undefined && !hasFeature(node, feature));
-
-export const allManagersSupport = (nodes: readonly Node[], feature: FeatureName): boolean =>
-  managersLacking(nodes, feature).length === 0;
-
-/** Says why the node must not become a manager of these services. */
-export function promotionObstacle(
-  node: Node,
-  services: readonly Service[],
-  features = knownFeatures,
-): string | undefined {
-  const hazard = features
-    .flatMap(({ name, managerHazard }) => (managerHazard && !hasFeature(node, name) ? services.map(managerHazard) : []))
-    .find(Boolean);
-  return hazard && `its version of Skein ${hazard}`;
-}

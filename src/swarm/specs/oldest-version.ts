@@ -2,6 +2,6 @@
 
 /** Says why a node with this version of Skein is refused. Docker's versions are all higher. */
 export function outdatedNodeRefusal(version: string): string | undefined {
-  if (!/^0\.[0-5]\./.test(version)) return undefined;
-  return `runs Skein ${version}, and this version works only with nodes of 0.6 or later`;
+  if (!/^0\.[0-6]\./.test(version)) return undefined;
+  return `runs Skein ${version}, and this version works only with nodes of 0.7 or later`;
 }

@@ -20,7 +20,7 @@ export const storedSchemaVersion = (view: Reader): number => view.all("cluster")
 export const isMigrated = (view: Reader, name: MigrationName): boolean =>
   storedSchemaVersion(view) >= schemaVersionAfter(name);
 
-/** 0 for Docker, for Skein 0.6, and for a node that has not connected yet. */
+/** 0 for Docker, and for a node that has not connected yet. */
 export const knownSchemaVersion = ({ description }: Node): number =>
   Number(description?.engine?.plugins.find(({ type }) => type === schemaPlugin.type)?.name) || 0;
 

@@ -51,6 +51,6 @@ export interface StatefulSlotList {
   readonly slots: readonly StatefulSlotView[];
   /** The nodes whose old copies are missing from the list. */
   readonly unreachable: readonly { readonly node: string; readonly reason: string }[];
-  /** The volumes that have a pin, also of removed services. Absent until all managers pin volumes by default. */
+  /** The volumes that have a pin, also of removed services. */
   readonly pinnedVolumes?: readonly string[];
 }

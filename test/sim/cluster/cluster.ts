@@ -9,7 +9,7 @@ import { allPins } from "../../../src/swarm/manager/deciding/data/pins/records.t
 import { awaitSessions } from "../../../src/swarm/manager/membership/leadership/awaited-sessions.ts";
 import type { Reader } from "../../../src/swarm/store/memory.ts";
 import { ObjectStore, type StoreChange } from "../../../src/swarm/store/store.ts";
-import type { Write } from "../../../src/swarm/store/transaction.ts";
+import type { Transaction, Write } from "../../../src/swarm/store/transaction.ts";
 import { random } from "../../support/random.ts";
 import type { RowWrite } from "../fakes/disk.ts";
 import { hostNameOf } from "../fakes/hardware.ts";
@@ -153,9 +153,14 @@ export class SimCluster {
     });
   }
 
+  /** Writes to the store without a leader. */
+  async edit(change: (tx: Transaction) => void): Promise<void> {
+    await this.#observer?.update(change);
+  }
+
   /** What the CA does for a host that joins. */
-  async admit(host: SimHost): Promise<void> {
-    await this.#observer?.update((tx) => createNode(tx, host));
+  admit(host: SimHost): Promise<void> {
+    return this.edit((tx) => createNode(tx, host));
   }
 
   async restore(backup: readonly Write[][]): Promise<void> {

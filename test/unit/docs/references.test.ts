@@ -96,8 +96,8 @@ ${table(doctorKinds)}
 });
 
 test("docs/internals/protocols.md matches the feature table", () => {
-  const rows = knownFeatures.map(({ name, help, condition, taskObstacle, managerHazard }) => {
-    const checks = [taskObstacle && "scheduling", managerHazard && "promotion"].filter(Boolean).join(", ");
+  const rows = knownFeatures.map(({ name, help, condition, taskObstacle }) => {
+    const checks = taskObstacle ? "scheduling" : "";
     return `| \`${name}\` | ${help}${condition ? ` (needs ${condition})` : ""} | ${checks} |`;
   });
   const table = ["| Feature | The node | Restricts |", "|---|---|---|", ...rows];

@@ -87,8 +87,6 @@ export interface SurveyedNode {
   readonly acceptsTasks: boolean;
   readonly memoryBytes?: number;
   readonly runsDocker?: boolean;
-  /** Whether it runs Docker, or a version of Skein that does not pin volumes by default. */
-  readonly isOutdated?: boolean;
   /** What else constraints can refer to. */
   readonly traits?: {
     readonly role: string;
@@ -116,7 +114,7 @@ export interface SwarmSurvey {
   readonly hasOptions?: ReadonlyMap<string, boolean>;
   /** The volumes that a node has marked as holding the files of an image's `VOLUME`. */
   readonly imageVolumeHolders?: readonly string[];
-  /** The volumes with a pin, also of removed services. Absent until the managers pin volumes by default. */
+  /** The volumes with a pin, also of removed services. */
   readonly pinnedVolumes?: readonly string[] | undefined;
   /** The volumes and paths in which services keep a database. */
   readonly databases?: readonly { readonly service: string; readonly source: string }[];

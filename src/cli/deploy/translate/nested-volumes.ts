@@ -36,7 +36,7 @@ export function isInPinnedVolume(target: string, service: ServiceDraft, stack: S
   const isPinned = swarm.pinnedVolumes?.includes(name);
   const nodeIds = swarm.volumeNodes.get(name) ?? (isPinned ? [] : allowedNodeIds(service.source, swarm));
   // A task on such a node would get an anonymous volume, and lose it when it is replaced.
-  if (swarm.nodes.some(({ id, isOutdated }) => isOutdated && nodeIds.includes(id))) return false;
+  if (swarm.nodes.some(({ id, runsDocker }) => runsDocker && nodeIds.includes(id))) return false;
   if (isPinned || isBackupJob(service)) return true;
   const sharers = services.filter(({ source }) => source.volumes.some((mount) => mount.source === outer.source));
   return [service, ...sharers].some(staysWithData);

@@ -31,7 +31,6 @@ export function translatePlacement(stack: StackDraft): void {
     );
     if (hasData && canPin(service)) service.labels["skein.placement.stay"] = "true";
   }
-  requireUpgradedManagers(stack);
   const placed = stack.services.filter((service) => !isBackupJob(service));
   for (const group of groupsBySource(placed, (service) => localVolumes(service, stack))) placeGroup(group, stack);
   for (const service of stack.services) {
@@ -39,23 +38,6 @@ export function translatePlacement(stack: StackDraft): void {
     constrainPlatform(service, stack);
     shareWithReplicas(service, stack);
   }
-}
-
-/** Earlier managers keep a group together only by the constraints and labels that this translation no longer adds. */
-function requireUpgradedManagers({ project, services, swarm, findings }: StackDraft): void {
-  const isConcerned = ({ getsDefaults, storage }: ServiceDraft) =>
-    getsDefaults && storage.some(({ type }) => type === "volume");
-  if (swarm.pinnedVolumes || !services.some(isConcerned)) return;
-  const names = swarm.nodes.flatMap(({ name, isOutdated, traits }) =>
-    isOutdated && traits?.role === "manager" ? name : [],
-  );
-  findings.fail(
-    `project ${project.name}`,
-    "its volumes need every manager to have this version of Skein; " +
-      (names.length > 0
-        ? `upgrade Skein on ${names.join(", ")}, or deploy with the skein command of that version`
-        : "the managers are still migrating their records, so deploy again in a moment"),
-  );
 }
 
 /**

@@ -75,7 +75,7 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
     },
     catchUp: (signal, client) => readBarrier(options, signal, client),
     async catchUpWithLeader(signal) {
-      // This fails on a leader of 0.6, or if the leader changes. The next one waits for all nodes to report again.
+      // This fails if the leader changes. The next one waits for all nodes to report again.
       await orAbort(writes.catchUpWithLeader(signal), signal).catch(() => signal.throwIfAborted());
       await localWriter(options);
       await readBarrier(options, signal);

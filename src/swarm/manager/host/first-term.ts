@@ -37,12 +37,12 @@ export class FirstTerm {
     if (bootstrap && !this.#hasBegun && !store.view.get("cluster", clusterId)) {
       await createFirstObjects(store, transport.credentials, bootstrap, transport.advertisedAddr);
     }
+    await migrateBeforeTerm(store);
     if (forks.isPending) {
       await forgetOtherManagers(store, nodeId, clock.now());
       peers.follow(store.view);
       forks.setPending(false);
     }
-    await migrateBeforeTerm(store);
     if (!existsSync(restoreMarker(stateDir))) return;
     await store.update((tx) => markRestored(tx, Math.random(), clock.now()));
     this.forgetRestore();

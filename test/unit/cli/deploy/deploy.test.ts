@@ -475,22 +475,6 @@ test("earlier constraints and labels are dropped, and replicas that are spread d
   assert.deepEqual([ties(cluster, spread), translate(cluster, spread).notes], [["skein.replica.volumes=separate"], ""]);
 });
 
-test("until all managers are upgraded, a project with volumes is refused", () => {
-  const traits = { labels: {}, engineLabels: {}, platform: { os: "linux", architecture: "x86_64" } };
-  const withRole = (role: string) =>
-    nodes.map((node) => ({ ...node, isOutdated: node.id === THERE, traits: { ...traits, role } }));
-  const swarm = { pinnedVolumes: undefined, nodes: withRole("manager") };
-  const writer = { volumes: [bind("/srv", false)] };
-  const app = { volumes: [volume("data")] };
-  for (const [services, imageVolumes] of [
-    [{ app }, []],
-    [{ app: {} }, ["/data"]],
-  ] as const)
-    assert.match(translate(services, { swarm, imageVolumes: [...imageVolumes] }).problems, /upgrade Skein on there,/);
-  assert.match(translate({ app }, { swarm: { ...swarm, nodes: withRole("worker") } }).problems, /still migrating/);
-  assert.equal(translate({ writer, app: {} }, { swarm }).problems, "");
-});
-
 test("an image's volume below a pinned one is derived only if it exists, or if its node would not keep the files", () => {
   const target = "/data/db";
   const derived = "shop_app_data-db";
@@ -504,7 +488,7 @@ test("an image's volume below a pinned one is derived only if it exists, or if i
     running({ "skein.compose.node": HERE }, { TaskTemplate: { ContainerSpec: { Mounts } } });
   const outer = { Type: "volume", Source: "shop_data", Target: "/data" };
   const unpinned = { deploy: { labels: { "skein.placement.stay": "false" } } };
-  const mixed = nodes.map((node) => ({ ...node, isOutdated: node.id === THERE }));
+  const mixed = nodes.map((node) => ({ ...node, runsDocker: node.id === THERE }));
   const heldBy = (id: string) => ({ swarm: { nodes: mixed, volumeNodes: new Map([["shop_data", [id]]]) } });
 
   assert.ok(!hasOwn());

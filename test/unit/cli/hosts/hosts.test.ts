@@ -22,7 +22,8 @@ import { packagesFor } from "../../../../src/cli/hosts/packages.ts";
 import { planHosts, setupPlanText } from "../../../../src/cli/hosts/plan.ts";
 import { quorumProblems, rotationObstacle } from "../../../../src/cli/hosts/removal-plan.ts";
 import { parseLogin } from "../../../../src/cli/hosts/session.ts";
-import { inUpgradeOrder, outdatedNodeProblems } from "../../../../src/cli/hosts/upgrade.ts";
+import { outdatedNodeProblems } from "../../../../src/cli/hosts/swarm.ts";
+import { inUpgradeOrder } from "../../../../src/cli/hosts/upgrade.ts";
 import { VirtualClock } from "../../../support/virtual-clock.ts";
 
 const scratch = mkdtempSync(join(tmpdir(), "skein-hosts-test-"));
@@ -225,10 +226,10 @@ test("each host gets the newest package of its format and architecture, if that 
   assert.throws(() => chosen("", join(scratch, "SHA256SUMS")), /no package with its original name/);
 });
 
-test("an upgrade refuses a swarm with a node before 0.6, unless that is its only node", () => {
-  const nodes = ["0.5.0", "0.6.0", "28.5.2"].map((version, index) => ({ name: `n${index}`, version }));
-  assert.match(outdatedNodeProblems(nodes).join("\n"), /^n0 runs Skein 0\.5\.0.*first upgrade the swarm to 0\.6.*$/);
-  assert.deepEqual([outdatedNodeProblems(nodes.slice(1)), outdatedNodeProblems(nodes.slice(0, 1))], [[], []]);
+test("an upgrade refuses a swarm with a node before 0.7", () => {
+  const nodes = ["0.6.0", "0.7.0", "28.5.2"].map((version, index) => ({ name: `n${index}`, version }));
+  assert.match(outdatedNodeProblems(nodes).join("\n"), /^n0 runs Skein 0\.6\.0.*first upgrade the swarm to 0\.7.*$/);
+  assert.deepEqual(outdatedNodeProblems(nodes.slice(1)), []);
 });
 
 test("an upgrade takes the workers first and the leader last", () => {

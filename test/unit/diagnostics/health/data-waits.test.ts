@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { clone, create } from "@bufbuild/protobuf";
-import { NodeSchema, type Service, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { type Service, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { type Mount, Mount_Type, MountSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { serviceFinding } from "../../../../src/diagnostics/health/service-findings.ts";
 import { serviceStates } from "../../../../src/diagnostics/health/swarm-findings.ts";
@@ -33,7 +33,7 @@ async function twoGroups(world: World) {
 
 const writer = /docker service rm db.*skein\.placement\.writers=multiple/;
 const move = /skein service move [ab]\.1 n\d/;
-const waits: [string, (world: World) => Promise<Service>, RegExp, { isMigrated: boolean }?][] = [
+const waits: [string, (world: World) => Promise<Service>, RegExp][] = [
   ["a second writer", (world) => world.deploy().then(() => world.deploy({ name: "renamed" })), writer],
   [
     "an update that makes a second writer",
@@ -59,22 +59,11 @@ const waits: [string, (world: World) => Promise<Service>, RegExp, { isMigrated: 
     move,
   ],
   ["an update that joins two groups", async (world) => changed(world, await twoGroups(world), mounting("a")), move],
-  [
-    "a first task before the migration",
-    async (world) => {
-      const spec = { availability: NodeSpec_Availability.DRAIN };
-      const old = { id: "old", spec, description: { hostname: "old" }, managerStatus: { raftId: 2n } };
-      await world.store.update((tx) => void tx.create("node", create(NodeSchema, old)));
-      return world.deploy();
-    },
-    /upgrade Skein on old.*skein hosts upgrade/,
-    { isMigrated: false },
-  ],
 ];
 
-for (const [what, begin, remedy, store] of waits) {
+for (const [what, begin, remedy] of waits) {
   test(`${what} waits, and names its remedy`, async (t) => {
-    const world = await swarm(t, { image: "postgres", ...store });
+    const world = await swarm(t, { image: "postgres" });
     const { id } = await begin(world);
     await world.run(60_000);
     const { control, clock } = world;

@@ -1,19 +1,17 @@
 /** What the managers make of paths, redirects, passwords and wildcards. `test/swarm/https-routes` has HAProxy's side. */
 import assert from "node:assert/strict";
-import { type TestContext, test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { CERTIFICATE_LABEL, PASSWORD_LABEL, REDIRECTS_LABEL } from "../../../../src/base/net/https-labels.ts";
 import { relayPortOf } from "../../../../src/base/net/relay-port.ts";
 import { httpsText } from "../../../../src/cli/https.ts";
 import { httpsFindings } from "../../../../src/diagnostics/health/https-findings.ts";
 import { httpsWarnings } from "../../../../src/swarm/https/warnings.ts";
-import { promotionObstacle } from "../../../../src/swarm/specs/features.ts";
 import { versionOf } from "../../../../src/swarm/store/objects.ts";
 import { selfSigned } from "../../../support/https/own-certificate.ts";
 import { hashes } from "../../../support/https/passwords.ts";
-import { httpsWorld, MINUTE_MS, nodeIds } from "./world.ts";
+import { httpsWorld, MINUTE_MS } from "./world.ts";
 
 const A = "a.example.com";
 const B = "b.example.com";
@@ -129,56 +127,11 @@ test("a password's secret stays usable while it is named, and a stack's new cont
   assert.ok(!JSON.stringify(world.status()).includes(hashes.sha256));
 });
 
-test("the labels wait for all managers, and paths also for the service's nodes", async (t) => {
-  const world = await enabled(t);
-  const { control, store } = world;
-  const setRole = (role: NodeRole) =>
-    store.update((tx) => tx.update("node", { ...(tx.get("node", "n2") ?? assert.fail()), role }));
-  await world.secret("users", `ann:${hashes.bcrypt}`);
-  await world.describe(
-    "n2",
-    world.features.filter((name) => name !== "https-routes"),
-  );
-  await setRole(NodeRole.MANAGER);
-  const everywhere = { mode: { case: "global", value: {} } };
-  await world.site("web", A, {}, everywhere);
-  await world.run(MINUTE_MS);
-  const routed = [{ [DOMAINS]: `${A}/api` }, { [DOMAINS]: `${A}/` }];
-  for (const labels of [...routed, { [REDIRECTS_LABEL]: B }, { [PASSWORD_LABEL]: "users" }])
-    await assert.rejects(world.label("web", labels), /need this version of Skein; upgrade n2$/);
-  await setRole(NodeRole.WORKER);
-  for (const labels of routed) await assert.rejects(world.label("web", labels), /upgrade n2$/);
-  await world.label("web", { [PASSWORD_LABEL]: "users" });
-  assert.match(promotionObstacle(control.node("n2") ?? assert.fail(), [world.named("web")]) ?? "", /or password/);
-  const { id } = await world.site("api", `${A}/api`, {}, everywhere);
-  await world.run(MINUTE_MS);
-  assert.deepEqual(
-    world
-      .running(id)
-      .map(({ nodeId }) => nodeId)
-      .sort(),
-    nodeIds.filter((node) => node !== "n2"),
-  );
-});
-
-test("the proxy gets its ports for IPv6 clients from the first enable after all managers are upgraded", async (t) => {
+test("the proxy has ports for IPv6 clients", async (t) => {
   const world = await httpsWorld(t);
-  const { control, store } = world;
-  await world.describe(
-    "n2",
-    world.features.filter((name) => name !== "https-routes"),
-  );
-  const old = control.node("n2") ?? assert.fail();
-  await store.update((tx) => tx.update("node", { ...old, role: NodeRole.MANAGER }));
   const { serviceId } = await world.enable();
-  const ports = () =>
-    world
-      .running(serviceId)
-      .map(({ endpoint }) => endpoint?.ports.map((port) => `${port.publishedPort} ${relayPortOf(port)}`).join());
-  assert.deepEqual(ports(), Array(3).fill("80 undefined,443 undefined"));
-  await world.describe("n2", world.features);
-  await world.enable();
-  await world.run(2 * MINUTE_MS);
-  assert.deepEqual(ports(), Array(3).fill("80 8081,443 8444"));
-  assert.match(promotionObstacle(old, control.services()) ?? "", /IPv6 clients/);
+  const ports = world
+    .running(serviceId)
+    .map(({ endpoint }) => endpoint?.ports.map((port) => `${port.publishedPort} ${relayPortOf(port)}`).join());
+  assert.deepEqual(ports, Array(3).fill("80 8081,443 8444"));
 });

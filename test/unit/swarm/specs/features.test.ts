@@ -1,14 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { NodeSchema, type Service, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
-import {
-  announcedFeatures,
-  managersLacking,
-  promotionObstacle,
-  requiredFeatures,
-} from "../../../../src/swarm/specs/features.ts";
+import { announcedFeatures, managersLacking, requiredFeatures } from "../../../../src/swarm/specs/features.ts";
 
 const allFeatures = announcedFeatures({ "network-policy": true, "volume-move": true });
 const describedWithout = (missing: string) => ({
@@ -40,7 +35,7 @@ test("a label that older nodes would ignore keeps a task from them, unless it ha
 });
 
 test("a node counts as a manager during its promotion and its demotion, once it has described itself", () => {
-  const description = describedWithout("service-pin");
+  const description = describedWithout("volume-move");
   const nodes = [
     { id: "worker", description },
     { id: "promoted", description, spec: { desiredRole: NodeRole.MANAGER } },
@@ -49,31 +44,13 @@ test("a node counts as a manager during its promotion and its demotion, once it 
     { id: "upgraded", description: describedWithout("balance"), role: NodeRole.MANAGER },
   ].map((node) => create(NodeSchema, node));
   assert.deepEqual(
-    managersLacking(nodes, "service-pin").map(({ id }) => id),
+    managersLacking(nodes, "volume-move").map(({ id }) => id),
     ["promoted", "demoted"],
   );
 });
 
-test("every feature of 0.6 is still announced, because a leader of 0.6 asks for it", () => {
-  const released =
-    `network-policy image-transfer image-prefetch balance volume-move move-checks volume-identity start-check
-    volume-access job-schedule schedule-steps alerts service-stop one-off service-pin https`.split(/\s+/);
-  for (const name of released)
-    assert.ok(
-      allFeatures.some((feature) => feature === name),
-      name,
-    );
-});
-
-test("only a missing feature that a service relies on prevents a promotion", () => {
-  const managerHazard = ({ stopped }: Service) => (stopped ? "would start it" : undefined);
-  const features = [{ name: "service-stop", help: "", managerHazard }] as const;
-  const obstacle = (missing: string, stopped: boolean) =>
-    promotionObstacle(
-      create(NodeSchema, { description: describedWithout(missing) }),
-      [create(ServiceSchema, { stopped })],
-      features,
-    );
-  assert.equal(obstacle("service-stop", true), "its version of Skein would start it");
-  assert.deepEqual([obstacle("service-stop", false), obstacle("balance", true)], [undefined, undefined]);
+test("every feature for which a leader of 0.7 asks is still announced", () => {
+  const released = `network-policy image-transfer image-prefetch balance volume-move move-checks volume-identity start-check
+    volume-access one-off port-wait retained-logs port-forward port-probe default-encryption https https-routes`;
+  assert.deepEqual(new Set(released.split(/\s+/)).difference(new Set(allFeatures)), new Set());
 });

@@ -50,16 +50,12 @@ export interface Options {
 
 export async function swarm(
   t: TestContext,
-  {
-    isMigrated = true,
-    fetchImage,
-    image = "db",
-  }: { isMigrated?: boolean; fetchImage?: FetchImage; image?: string } = {},
+  { fetchImage, image = "db" }: { fetchImage?: FetchImage; image?: string } = {},
 ) {
   const world = await createWorld(undefined, fetchImage);
   t.after(() => world.close());
   for (const id of ["n1", "n2", "n3"]) await world.addNode(id);
-  if (isMigrated) await world.run(100);
+  await world.run(100);
   const bySlot = (one: Service) => world.wanted(one.id).sort((a, b) => Number(a.slot - b.slot));
   return Object.assign(world, {
     async deploy({ name = "db", replicas = 1, mode, mounts = [volume()], labels = {}, ...task }: Options = {}) {

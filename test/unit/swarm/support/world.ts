@@ -84,6 +84,7 @@ export async function createWorld(
       create(NetworkSchema, { id: "ingress", spec: { annotations: { name: "ingress" }, ingress: true } }),
     );
   });
+  await migrateBeforeTerm(store);
   let loops = startControlLoops(store, CLUSTER, clock, nullLogger, fetchImage, checkStart);
   const statuses = new StatusWriter(store, "manager", clock, nullLogger);
   const logs = new LogBroker(

@@ -11,12 +11,13 @@ export const migrations: readonly Migration[] = [
   {
     name: "slot-records",
     description: "store each service's rollout and each slot's restart attempts",
-    writesEarly: true,
+    precedesLoops: true,
     remaining: missingSlotRecords,
   },
   {
     name: "volumes",
     description: "pin the services that write to volumes, and list their writers",
+    precedesLoops: true,
     remaining: missingPinRecords,
   },
   {

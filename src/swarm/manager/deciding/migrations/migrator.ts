@@ -18,7 +18,7 @@ const WRITES_PER_TRANSACTION = 500;
 function dueMigration(view: Reader, list: readonly Migration[]): Migration | undefined {
   const version = storedSchemaVersion(view);
   const next = list[version];
-  return next && managersBelowSchema(view.all("node"), version + 1).length === 0 ? next : undefined;
+  return next?.precedesLoops || managersBelowSchema(view.all("node"), version + 1).length === 0 ? next : undefined;
 }
 
 function apply(tx: Transaction, write: MigrationWrite): void {
@@ -39,14 +39,30 @@ function advance(tx: Transaction, list: readonly Migration[], limit: number): Mi
   return migration;
 }
 
-/** Call before the loops and the control API start. See `Migration.writesEarly`. */
+/** Returns a function that makes one transaction. It halves their size while they are too large. */
+function stepper(store: ObjectStore, list: readonly Migration[]): () => Promise<Migration | undefined> {
+  let limit = WRITES_PER_TRANSACTION;
+  return () =>
+    store
+      .update((tx) => advance(tx, list, limit))
+      .catch((error) => {
+        if (!(error instanceof TooLarge) || limit === 1) throw error;
+        limit >>= 1;
+        return undefined;
+      });
+}
+
+/** Call before the loops and the control API start. See `Migration.precedesLoops` and `writesEarly`. */
 export async function migrateBeforeTerm(store: ObjectStore): Promise<void> {
-  const next = migrations[storedSchemaVersion(store.view)];
-  if (next?.writesEarly) await store.batch([...next.remaining(store.view)], apply);
+  const next = () => (store.view.all("cluster").length > 0 ? migrations[storedSchemaVersion(store.view)] : undefined);
+  const step = stepper(store, migrations);
+  while (next()?.precedesLoops) await step();
+  const waiting = next();
+  if (waiting?.writesEarly) await store.batch([...waiting.remaining(store.view)], apply);
 }
 
 export function startMigrator(store: ObjectStore, clock: Clock, log: Logger, list = migrations): { close(): void } {
-  let limit = WRITES_PER_TRANSACTION;
+  const step = stepper(store, list);
   const markIfDue = () => {
     if (dueMigration(store.view, list)) loop.mark();
   };
@@ -56,17 +72,12 @@ export function startMigrator(store: ObjectStore, clock: Clock, log: Logger, lis
     log,
     debounceMs: 0,
     async work() {
-      try {
-        const completed = await store.update((tx) => advance(tx, list, limit));
-        if (completed) {
-          log.info("migrated the swarm's store", {
-            version: list.indexOf(completed) + 1,
-            migration: completed.description,
-          });
-        }
-      } catch (error) {
-        if (!(error instanceof TooLarge) || limit === 1) throw error;
-        limit >>= 1;
+      const completed = await step();
+      if (completed) {
+        log.info("migrated the swarm's store", {
+          version: list.indexOf(completed) + 1,
+          migration: completed.description,
+        });
       }
       markIfDue();
     },

@@ -11,6 +11,8 @@ export interface Migration {
   readonly name: MigrationName;
   /** What it does, for the log. */
   readonly description: string;
+  /** Set if every supported release knows it. It then completes before a term, and the loops never see the old records. */
+  readonly precedesLoops?: true;
   /**
    * Set if the previous release reads and maintains the new records. They are then written before each term, without
    * waiting for the other managers, so the loops need not ask `isMigrated`. It holds only while no earlier one waits.

@@ -16,12 +16,11 @@ import type { Reader } from "../../../store/memory.ts";
 import { pinnedAt } from "../data/copies/follow.ts";
 import { isHeldPin } from "../data/moves/access-site.ts";
 import { allMoves, slotKey } from "../data/moves/record.ts";
-import { yieldsToTwin } from "../data/pins/before-migration.ts";
 import { changedReaders } from "../data/pins/groups.ts";
 import { withSlotsPinned } from "../data/pins/in-place.ts";
 import { modelTask, plainVolumes, slotModels, stays, staysByDefault } from "../data/pins/pinned.ts";
-import { pinsOfName, placeOfPin } from "../data/pins/pins.ts";
-import { allPins, pinRecordOf } from "../data/pins/records.ts";
+import { placeOfPin } from "../data/pins/pins.ts";
+import { pinRecordOf } from "../data/pins/records.ts";
 import { listedPrograms } from "../data/pins/writer-lists.ts";
 import { withListedWriters } from "./databases.ts";
 import { isOnNode, isScaledToZero } from "../../common/tasks.ts";
@@ -53,13 +52,15 @@ function afterUnpinnedMove(pin: VolumePin, { id }: Service, view: Reader): Volum
 
 /** Earlier pins of a service that has had none in force are stale, unless they are where it serves or wait for a restore. */
 function migratedPins(services: readonly Service[], view: Reader): Map<string, VolumePin[]> {
-  const bySource = Map.groupBy(allPins(view), ({ source }) => source);
+  const stored = view.all("cluster")[0]?.volumePins ?? [];
+  const byName = Map.groupBy(stored, ({ serviceName }) => serviceName);
+  const bySource = Map.groupBy(stored, ({ source }) => source);
   const byDefault = services
     .filter(staysByDefault)
     .sort((a, b) => Number(a.readsPinnedVolume) - Number(b.readsPinnedVolume));
   for (const service of byDefault) {
     const name = nameOf(service);
-    const earlier = pinsOfName(name, view);
+    const earlier = byName.get(name) ?? [];
     const fresh = withSlotsPinned([], service, view).map((pin) => afterUnpinnedMove(pin, service, view));
     for (const source of new Set([...earlier, ...fresh].map((pin) => pin.source))) {
       const pins = bySource.get(source) ?? [];
@@ -77,6 +78,17 @@ function migratedPins(services: readonly Service[], view: Reader): Map<string, V
     }
   }
   return bySource;
+}
+
+/** Whether a leader of 0.6 has recorded that the service takes turns with one that has precedence, or is on a node. */
+function yieldsToTwin({ id }: Service, view: Reader): boolean {
+  return (view.all("cluster")[0]?.twinPairs ?? []).some(({ firstId, secondId, sideBySide }) => {
+    if (sideBySide || (id !== firstId && id !== secondId)) return false;
+    const twin = view.get("service", id === firstId ? secondId : firstId);
+    const isPlaced = (serviceId: string) => view.tasksOfService(serviceId).some(isOnNode);
+    if (!twin || isScaledToZero(twin) || isPlaced(id)) return false;
+    return id === secondId || (stays(twin) && isPlaced(twin.id));
+  });
 }
 
 /** The services that have run on a source are admitted together, unless they have it on different nodes. */

@@ -8,7 +8,6 @@ import type { NetworkSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { DriverSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { type DefaultEncryption, OPT_OUT_OPTION } from "../../../../base/net/default-encryption.ts";
 import { shown } from "../../../../base/text.ts";
-import { hasFeature } from "../../../specs/features.ts";
 import { nodeNameOf } from "../../../status/names.ts";
 import { driverName } from "../allocator/drivers.ts";
 import { rpcError } from "../../common/errors.ts";
@@ -55,10 +54,8 @@ export function nodesWhere(nodes: readonly Node[], has: (node: Node) => boolean,
 /** What the nodes' descriptions say against WireGuard as the default. A node without one has never finished joining. */
 export function wireguardDefaultObstacles(all: readonly Node[]): string[] {
   const nodes = all.filter(({ description }) => description);
-  const skein = nodes.filter(isSkeinNode);
   return [
     ...nodesWhere(nodes, (node) => !isSkeinNode(node), "Docker Engine, which has no WireGuard networks, runs on"),
-    ...nodesWhere(skein, (node) => !hasFeature(node, "default-encryption"), "Skein must first be upgraded on"),
-    ...nodesWhere(skein, (node) => !canEncrypt(node, "wireguard"), "the kernel lacks WireGuard on"),
+    ...nodesWhere(nodes.filter(isSkeinNode), (node) => !canEncrypt(node, "wireguard"), "the kernel lacks WireGuard on"),
   ];
 }

@@ -8,9 +8,9 @@ import { findBlockedPorts, type ProbeChannel, WIREGUARD_PORT } from "../../../..
 import { shown } from "../../../../base/text.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
 import { probePartyOf } from "../../../calls/probe-calls.ts";
-import { hasFeature } from "../../../specs/features.ts";
 import { nodeNameOf } from "../../../status/names.ts";
 import type { NodeCallers } from "../../../volumes/volume-search.ts";
+import { isSkeinNode } from "../../common/tasks.ts";
 import { nodesWhere } from "./default-encryption.ts";
 import { canEncrypt, type RequiredEncryption } from "./encryption.ts";
 
@@ -37,7 +37,7 @@ export async function probeEncryption(
 ): Promise<string[]> {
   const known = [
     ...nodesWhere(nodes, (node) => !canEncrypt(node, method), "it is missing on"),
-    ...nodesWhere(nodes, (node) => !hasFeature(node, "port-probe"), "it cannot be tried until Skein is upgraded on"),
+    ...nodesWhere(nodes, (node) => !isSkeinNode(node), "it cannot be tried with Docker Engine on"),
     ...nodesWhere(
       nodes,
       ({ status }) => status?.state !== NodeStatus_State.READY,

@@ -39,7 +39,7 @@ function isFinal(state: IssuanceStatus | undefined): boolean {
 /** A request with an RSA key of 8,192 bits has 3 KiB. */
 const MAX_CSR_BYTES = 16 << 10;
 
-const NEEDS_WIREGUARD = `this swarm encrypts its networks with WireGuard (UDP port ${WIREGUARD_PORT}), so Docker Engine and Skein 0.6 or older cannot join it. Install the managers' version of Skein on this host, or run "skein swarm encryption none" on a manager and create ingress again`;
+const NEEDS_WIREGUARD = `this swarm encrypts its networks with WireGuard (UDP port ${WIREGUARD_PORT}), so Docker Engine cannot join it. Install the managers' version of Skein on this host, or run "skein swarm encryption none" on a manager and create ingress again`;
 
 async function requireCsr(csr: Uint8Array): Promise<void> {
   if (csr.length > MAX_CSR_BYTES)

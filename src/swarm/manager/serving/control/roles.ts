@@ -4,13 +4,10 @@ import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/
 import type { Reader } from "../../../store/memory.ts";
 import { rpcError } from "../../common/errors.ts";
 import { isSkeinNode } from "../../common/tasks.ts";
-import { promotionObstacle } from "../../../specs/features.ts";
 import { knownSchemaVersion, schemaObstacle } from "../../../specs/schema-version.ts";
 
 export function checkPromotable(node: Node, view: Reader): void {
-  const obstacle =
-    isSkeinNode(node) &&
-    (schemaObstacle(knownSchemaVersion(node), view) ?? promotionObstacle(node, view.all("service")));
+  const obstacle = isSkeinNode(node) && schemaObstacle(knownSchemaVersion(node), view);
   if (obstacle)
     throw rpcError("FailedPrecondition", `node ${node.id} cannot be promoted until it is upgraded: ${obstacle}`);
   if (isSkeinNode(node)) return;

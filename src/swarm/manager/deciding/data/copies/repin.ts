@@ -2,7 +2,7 @@
  * Implements `skein service repin`, by which the operator states which node has a slot's data. It also accepts or
  * rejects the generations that nodes claim to have without a proof (`proofs.ts`).
  */
-import type { Node, VolumePin, Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { conflict, notFound } from "../../../../../base/errors.ts";
 import { taskContainerName } from "../../../../specs/templates.ts";
@@ -12,10 +12,9 @@ import type { Transaction } from "../../../../store/transaction.ts";
 import { claimKey, KnownCopies } from "../../../../volumes/copies.ts";
 import { isBindPath, storageName } from "../../../../volumes/storage.ts";
 import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
-import { requirePinRecords } from "../pins/before-migration.ts";
-import { stays, staysByDefault } from "../pins/pinned.ts";
-import { boundBy, placeOfPin, placeOfTask, allows, pinnedSources, storedPins, withPins } from "../pins/pins.ts";
-import { isLost, stateOf, isDesiredRunning, isOnNode } from "../../../common/tasks.ts";
+import { stays } from "../pins/pinned.ts";
+import { allows, boundBy, pinnedSources, placeOfPin, placeOfTask, storedPins, withPins } from "../pins/pins.ts";
+import { isDesiredRunning, isLost, isOnNode, stateOf } from "../../../common/tasks.ts";
 import { allMoves, blocksAccess } from "../moves/record.ts";
 import { allPins, writePins } from "../pins/records.ts";
 import { rememberReleased } from "../pins/release.ts";
@@ -33,7 +32,6 @@ export function repinSlot(tx: Transaction, { serviceId, slot, nodeId, force }: R
   if (!service) throw notFound(`service ${serviceId} not found`);
   if (!target) throw notFound(`node ${nodeId} not found`);
   if (isLost(target)) throw conflict(`node ${nodeNameOf(target)} is down`);
-  if (staysByDefault(service)) requirePinRecords(tx);
   const pins = allPins(tx);
   const bound = stays(service) ? boundBy(pins, nameOf(service), nextTaskOf(service, slot)).flat() : [];
   const own = bound.filter((pin) => pin.serviceName === nameOf(service) && pin.slot === slot && !pin.provisional);

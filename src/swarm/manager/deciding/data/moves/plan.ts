@@ -16,19 +16,10 @@ import type { MoveRefusal } from "../../../../volumes/move-views.ts";
 import { anonymousPaths, isBindPath, mountsOf, storageName } from "../../../../volumes/storage.ts";
 import { FilterPipeline } from "../../scheduler/filters.ts";
 import { NodeSet } from "../../scheduler/nodes.ts";
-import {
-  coveredStorage,
-  declaresDatabase,
-  looseDirectories,
-  stays,
-  staysByDefault,
-  staysByRequest,
-  uncoveredStorage,
-} from "../pins/pinned.ts";
+import { coveredStorage, declaresDatabase, looseDirectories, stays, uncoveredStorage } from "../pins/pinned.ts";
 import { boundBy, storedPins } from "../pins/pins.ts";
 import { book } from "../../scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../../../common/tasks.ts";
-import { hasPinRecords } from "../pins/records.ts";
 import { reportedServer } from "../writers/servers.ts";
 import { groupOf, type Member, memberLabel, memberOf } from "./members.ts";
 import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "./record.ts";
@@ -76,9 +67,6 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
   });
   if (isGlobal(service)) return refused(refusal(`${name} is a global service, whose tasks cannot change their node`));
   if (!stays(service)) return refused(refusal(`${name} is not pinned to its volumes`, pinCommandLine(service)));
-  if (staysByDefault(service) && !hasPinRecords(view)) {
-    return refused(refusal(`${name} has no pin until all managers have this version`, pinCommandLine(service)));
-  }
   const isFirm = ({ next, service: owner }: Member, source: string) =>
     !isBindPath(source) ||
     (coveredStorage(next, owner).some((it) => it.source === source) && !looseDirectories(next, owner).includes(source));
@@ -156,7 +144,7 @@ function otherUsers(
   return [...Map.groupBy(users, ({ serviceId }) => serviceId)].flatMap(([id, [task]]) => {
     const service = view.get("service", id);
     if (!service || !task || isAccessTask(task) || members.some((member) => member.service.id === id)) return [];
-    if (stays(service) && (hasPinRecords(view) || staysByRequest(service))) return [];
+    if (stays(service)) return [];
     const uses = `${nameOf(service)} also uses volume ${volumeUsedBy(task, volumes)}`;
     if (isGlobal(service) && isComposeService(service))
       return refusal(

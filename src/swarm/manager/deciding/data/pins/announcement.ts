@@ -1,4 +1,4 @@
-/** Reports before an upgrade or a takeover what default pins will change for services. This module is pure. */
+/** Reports before a takeover or an upgrade what default pins will change for services. This module is pure. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
 import { nameOf } from "../../../../status/names.ts";
@@ -11,7 +11,7 @@ import { needsSingleWriter, staysByDefault } from "./pinned.ts";
 const startsFirst = ({ spec }: Service): boolean =>
   [spec?.update?.order, spec?.rollback?.order].includes(UpdateConfig_UpdateOrder.START_FIRST);
 
-/** Judges by the specs alone, since neither Docker's nodes nor those of 0.6 report the options of external volumes. */
+/** Judges by the specs alone, since Docker's nodes do not report the options of external volumes. */
 export function announceDefaultPins(services: readonly Service[]): { change: string; remedy: string }[] {
   const readers = new Map(changedReaders(services, new ObjectTables()).map((service) => [service.id, service]));
   const pinned = services.map((service) => readers.get(service.id) ?? service).filter(staysByDefault);

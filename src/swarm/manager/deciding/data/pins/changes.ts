@@ -32,7 +32,7 @@ import {
   writtenDirectories,
 } from "./pinned.ts";
 import { confirmsPins, MAX_LEFTOVER_PINS, pinnedSources, pinsOfName, placeOfPin, placeOfTask } from "./pins.ts";
-import { allPins, hasPinRecords, pinRecordOf, writePins } from "./records.ts";
+import { allPins, pinRecordOf, writePins } from "./records.ts";
 import { inheritPin, rememberPin } from "./remembered.ts";
 import { renewStartChecks } from "./start-checks.ts";
 
@@ -73,7 +73,7 @@ function recordData(tx: Transaction, taskId: string, wall: number): void {
     const service = task && tx.get("service", task.serviceId);
     return task && service ? { task, service } : undefined;
   };
-  const first = hasPinRecords(tx) && stored();
+  const first = stored();
   if (!first) return;
   keepVolumes(tx, first.task, first.service, wall);
   const { task, service } = stored() ?? first;
@@ -94,7 +94,7 @@ function storeWithChecks(tx: Transaction, before: Service, after: Service, wall:
   storeWithPins(tx, before, after);
   // A waiting task that is about to be scaled away keeps its check, or it would start just before it is removed.
   const keepsChecks = (service: Service) => stays(service) || isScaledToZero(service);
-  const isNew = gainsPin(before, after, tx);
+  const isNew = gainsPin(before, after);
   if (stays(after) ? isNew : keepsChecks(before) && !keepsChecks(after))
     renewStartChecks(tx, tx.tasksOfService(after.id));
   if (isNew) for (const task of tx.tasksOfService(after.id)) evictIfAwayFromPins(tx, task, wall);
@@ -102,7 +102,7 @@ function storeWithChecks(tx: Transaction, before: Service, after: Service, wall:
 }
 
 function updateReaders(tx: Transaction, wall: number): void {
-  for (const { id, readsPinnedVolume } of hasPinRecords(tx) ? changedReaders(tx.all("service"), tx) : []) {
+  for (const { id, readsPinnedVolume } of changedReaders(tx.all("service"), tx)) {
     const before = tx.get("service", id);
     if (before) storeWithChecks(tx, before, { ...before, readsPinnedVolume }, wall);
   }
@@ -183,7 +183,7 @@ export function recordVolumesWithOptions(tx: Transaction, id: string, volumes: r
 /** `seen` is the task before its latest report. One that serves already is left alone. */
 function evictIfAwayFromPins(tx: Transaction, task: Task, wall: number, seen = task): void {
   const service = tx.get("service", task.serviceId);
-  if (!service || !stays(service) || isJob(service) || !(hasPinRecords(tx) || staysByRequest(service))) return;
+  if (!service || !stays(service) || isJob(service)) return;
   if (!isDesiredRunning(task) || !isOnNode(task) || stateOf(seen) === TaskState.RUNNING) return;
   const sources = pinnedSources(task);
   const pins = pinsOfName(nameOf(service), tx).filter((pin) => pin.slot === task.slot && sources.includes(pin.source));

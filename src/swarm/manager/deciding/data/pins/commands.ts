@@ -7,7 +7,6 @@ import { nameOf } from "../../../../status/names.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isGlobal } from "../../../common/tasks.ts";
 import { rpcError } from "../../../common/errors.ts";
-import { requirePinRecords } from "./before-migration.ts";
 import { writeService } from "./changes.ts";
 import { canBePinned, stays } from "./pinned.ts";
 import { allPins } from "./records.ts";
@@ -32,13 +31,10 @@ export function unpinService(tx: Transaction, ref: string, wall: number): void {
   if (!service) {
     if (!isRemovedPinned(ref, tx.all("cluster")[0], allPins(tx)))
       throw rpcError("NotFound", `service ${ref} not found`);
-    requirePinRecords(tx);
     rememberName(tx, ref, { pinned: false, multipleWriters: false, unpinned: true });
     return;
   }
   const after = { ...service, pinned: false, multipleWriters: false };
-  // A leader of 0.6 would ignore the command, and obey the label.
-  if (stays(after)) requirePinRecords(tx);
   if (stays(service)) writeService(tx, service, { ...after, unpinned: stays(after) }, wall);
 }
 

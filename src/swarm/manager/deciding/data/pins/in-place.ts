@@ -15,7 +15,7 @@ import { lastServed } from "../placement/predecessor.ts";
 import { groupVolumes } from "./groups.ts";
 import { modelTask, pinnedBy, stays, staysByDefault, staysByRequest } from "./pinned.ts";
 import { boundBy, excludesNode, pinnedSources, placeOfPin, renamedPins, storedPins, withPins } from "./pins.ts";
-import { hasPinRecords, writePins } from "./records.ts";
+import { writePins } from "./records.ts";
 
 /** Pins each of the service's slots where it serves. A slot that has never run is pinned where it is starting. */
 export function withSlotsPinned(pins: readonly VolumePin[], service: Service, view: Reader): readonly VolumePin[] {
@@ -44,11 +44,9 @@ export function withSlotsPinned(pins: readonly VolumePin[], service: Service, vi
 const becomesReader = (before: Service, after: Service): boolean =>
   after.readsPinnedVolume && groupVolumes(modelTask(before), before).length === 0;
 
-/** Whether a change gives a service pins that it did not have. Default pins exist only once the store is migrated. */
-export const gainsPin = (before: Service, after: Service, view: Reader): boolean =>
-  staysByRequest(after)
-    ? !staysByRequest(before)
-    : stays(after) && (!stays(before) || becomesReader(before, after)) && hasPinRecords(view);
+/** Whether a change gives a service pins that it did not have. */
+export const gainsPin = (before: Service, after: Service): boolean =>
+  staysByRequest(after) ? !staysByRequest(before) : stays(after) && (!stays(before) || becomesReader(before, after));
 
 /**
  * Adds pins for the new names of pinned directories, as when a bind mount becomes a volume with that path as its device.
@@ -119,8 +117,7 @@ function withNewVolumes(pins: readonly VolumePin[], service: Service, view: Read
 export function pinsAfterUpdate(view: Reader, before: Service, after: Service): readonly VolumePin[] {
   const pins = renamedPins(storedPins(view), before, after);
   if (!stays(after)) return pins;
-  if (!gainsPin(before, after, view))
-    return withNewVolumes(withRenamedDirectories(pins, before, after, view), after, view);
+  if (!gainsPin(before, after)) return withNewVolumes(withRenamedDirectories(pins, before, after, view), after, view);
   const pinned = withSlotsPinned(pins, after, view);
   if (staysByDefault(after) && after.readsPinnedVolume) {
     // A reader on another node has never seen the data, and joins it with its next task.
@@ -130,7 +127,7 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
     };
     return pinned.filter((pin) => !isElsewhere(pin));
   }
-  if (!stays(before) || !hasPinRecords(view)) return pinned;
+  if (!stays(before)) return pinned;
   // The default pins have followed moves and releases, so a slot only gains the other storage on their node.
   const places = new Set(pins.map(placeOfPin));
   const added = pinned.slice(pins.length).filter((pin) => places.has(placeOfPin(pin)));

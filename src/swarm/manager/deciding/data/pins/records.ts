@@ -1,7 +1,4 @@
-/**
- * Stores pins, in one record for each volume name or path, so that a change rewrites only its own.
- * Until the store is migrated, the pins are in the cluster object, where a leader of 0.6 reads them.
- */
+/** Stores pins, in one record for each volume name or path, so that a change rewrites only its own. */
 import { hash } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import { type PinRecord, PinRecordSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
@@ -14,9 +11,7 @@ import type { Transaction } from "../../../../store/transaction.ts";
 
 const recordId = (source: string): string => hash("sha256", source).slice(0, 32);
 
-export const hasPinRecords = (view: Reader): boolean => isMigrated(view, "volumes");
-
-/** Until then a leader of 0.7 may take over, which would ignore the pins of directories and anonymous volumes. */
+/** Before this migration a leader of 0.7 may take over, which would ignore the pins of directories and anonymous volumes. */
 export const knowsDatabases = (view: Reader): boolean => isMigrated(view, "databases");
 
 /** The stored record of a source, or an empty one. */
@@ -28,7 +23,6 @@ const pinsIn = memoizeList((records: readonly PinRecord[]) => records.flatMap(({
 
 /** Returns the same array while no pin changes. */
 export function allPins(view: Reader): readonly VolumePin[] {
-  if (!hasPinRecords(view)) return view.all("cluster")[0]?.volumePins ?? noPins;
   const records = view.all("pin");
   return records.length > 0 ? pinsIn(records) : noPins;
 }
@@ -51,11 +45,6 @@ export function writePinRecord(tx: Transaction, record: PinRecord): void {
 /** Replaces all of the swarm's pins. Only the records that differ are written. */
 export function writePins(tx: Transaction, pins: readonly VolumePin[]): void {
   if (sameList(pins, allPins(tx))) return;
-  const [cluster] = tx.all("cluster");
-  if (!hasPinRecords(tx)) {
-    if (cluster) tx.update("cluster", { ...cluster, volumePins: [...pins] });
-    return;
-  }
   const bySource = Map.groupBy(pins, ({ source }) => source);
   for (const record of tx.all("pin")) {
     const next = bySource.get(record.source) ?? [];
@@ -67,7 +56,6 @@ export function writePins(tx: Transaction, pins: readonly VolumePin[]): void {
 
 /** The pins that a change has touched, before and after it. */
 export function pinsChangedBy({ kind, action, object, old }: StoreChange) {
-  if (kind === "pin") return { before: old?.pins ?? noPins, after: action === "remove" ? noPins : object.pins };
-  if (kind !== "cluster" || sameList(old?.volumePins ?? noPins, object.volumePins)) return undefined;
-  return { before: old?.volumePins ?? noPins, after: object.volumePins };
+  if (kind !== "pin") return undefined;
+  return { before: old?.pins ?? noPins, after: action === "remove" ? noPins : object.pins };
 }

@@ -18,9 +18,8 @@ import { isHeldPin } from "../moves/access-site.ts";
 import { initialHeldPins } from "../moves/first-restore.ts";
 import { allMoves, isMove, isUnderWay } from "../moves/record.ts";
 import { unseparatedPin } from "../writers/replicas.ts";
-import { requirePinRecords } from "./before-migration.ts";
 import { dataWait, mountedPins, pinInputs, tasksKeptWithData } from "./excluded-data.ts";
-import { stays, staysByDefault } from "./pinned.ts";
+import { stays } from "./pinned.ts";
 import { boundBy, pinnedSources, placeOfPin, placeOfTask, storedPins } from "./pins.ts";
 import { allPins, writePins } from "./records.ts";
 
@@ -33,7 +32,6 @@ function pinsToRelease({ serviceId, slot }: SlotRef, pins: readonly VolumePin[],
   if (!service) throw rpcError("NotFound", `service ${serviceId} not found`);
   const name = nameOf(service);
   if (!stays(service)) throw rpcError("FailedPrecondition", `service ${name} is not pinned`);
-  if (staysByDefault(service)) requirePinRecords(view);
   const hasSlot =
     (hold && slot > 0n && isScaledToZero(service)) ||
     pins.some((pin) => pin.serviceName === name && pin.slot === slot) ||

@@ -12,9 +12,9 @@ import { isSameReport } from "../copies/requests.ts";
 import { admitJob } from "../moves/access.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
 import { keptHostnameFor } from "../pins/host-names.ts";
-import { coveredStorage, pinnedBy, serviceForTask, stays, staysByDefault } from "../pins/pinned.ts";
+import { coveredStorage, pinnedBy, serviceForTask, stays } from "../pins/pinned.ts";
 import { allows, pinnedSources, requiredData, requiredVolumes, storedPins, withPins } from "../pins/pins.ts";
-import { hasPinRecords, knowsDatabases, pinRecordOf, pinsChangedBy, writePins } from "../pins/records.ts";
+import { knowsDatabases, pinRecordOf, pinsChangedBy, writePins } from "../pins/records.ts";
 import { startCheckFor } from "../pins/start-checks.ts";
 import { listWriter } from "../pins/writer-lists.ts";
 import { writerCheckFor } from "../writers/checks.ts";
@@ -46,7 +46,7 @@ export function assignWithData(
 /** Any pin counts, also that of another or an unpinned service, because all tasks must see the same files in a volume. */
 const pinnedVolumesOf = (task: Task, view: Reader): string[] =>
   pinnableStorageOf(task).flatMap(({ source, mount }) =>
-    !isBindPath(source) && pinRecordOf(source, view).pins.length > 0 && hasPinRecords(view) ? mount.source : [],
+    !isBindPath(source) && pinRecordOf(source, view).pins.length > 0 ? mount.source : [],
   );
 
 function admitTask(
@@ -63,19 +63,16 @@ function admitTask(
   // The service was removed a moment ago. Without it, nothing protects the task's data.
   if (!service) return pinnedSources(task).length > 0 ? undefined : {};
   const writerCheck = () => writerCheckFor(task, service, node.id, tx);
-  if (!stays(service) || (!hasPinRecords(tx) && staysByDefault(service))) return { writerCheck: writerCheck() };
+  if (!stays(service)) return { writerCheck: writerCheck() };
   const before = storedPins(tx);
   const { bound, taken } = bindingOf(task, service, before, tx);
   if (!allows(bound, node) || taken.has(node.id)) return undefined;
-  if (hasPinRecords(tx) && (replicaWait(task, service, tx) ?? writerWaitOn(node.id, task, service, tx)))
-    return undefined;
+  if (replicaWait(task, service, tx) ?? writerWaitOn(node.id, task, service, tx)) return undefined;
   const pins = withPins(before, service, task, node);
   writePins(tx, withUnanswered(pins, nameOf(service), task, remarks?.unanswered ?? []));
-  if (hasPinRecords(tx)) {
-    const assigned = { ...task, nodeId: node.id };
-    recordMounts(tx, assigned, service);
-    if (!knowsDatabases(tx)) listWriter(tx, assigned, service);
-  }
+  const assigned = { ...task, nodeId: node.id };
+  recordMounts(tx, assigned, service);
+  if (!knowsDatabases(tx)) listWriter(tx, assigned, service);
   return {
     writerCheck: writerCheck(),
     keptHostname: keptHostnameFor(task, service, tx),

@@ -11,7 +11,6 @@ import { isBindPath, storageName } from "../../../../volumes/storage.ts";
 import { hasStarted, isJob } from "../../../common/tasks.ts";
 import { isReleasedForUpdate, pinInputs } from "../pins/excluded-data.ts";
 import { modelTask, stays } from "../pins/pinned.ts";
-import { hasPinRecords } from "../pins/records.ts";
 import { separationWait } from "../writers/replicas.ts";
 import { writerWait } from "../writers/waits.ts";
 import { bindingOf } from "./binding.ts";
@@ -64,8 +63,7 @@ export function blockedUpdateWait(
     pins,
   }: { readonly service: Service; readonly view: Reader; readonly pins: () => readonly VolumePin[] },
 ): string | undefined {
-  if (!stays(service) || isJob(service) || !hasPinRecords(view) || task.desiredState === TaskState.REMOVE)
-    return undefined;
+  if (!stays(service) || isJob(service) || task.desiredState === TaskState.REMOVE) return undefined;
   if (!hasStarted(task) && !task.keptVersion && !task.predecessor) return undefined;
   const waitOf = (version: Task) => {
     const { bound } = bindingOf(version, service, pins(), view);

@@ -2,14 +2,7 @@
  * Places tasks with regard to their data: pins and groups, other writers, volumes that nodes already have, and volume
  * moves in progress. This module is pure.
  */
-import { create } from "@bufbuild/protobuf";
-import {
-  type Node,
-  type Service,
-  type Task,
-  type VolumePin,
-  VolumePinSchema,
-} from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { KnownCopies } from "../../../../volumes/copies.ts";
 import { storageName } from "../../../../volumes/storage.ts";
 import type { Reader } from "../../../../store/memory.ts";
@@ -18,9 +11,7 @@ import { isLost } from "../../../common/tasks.ts";
 import { awaitedNode } from "../copies/awaited.ts";
 import { pinsForJob } from "../moves/first-restore.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
-import { migrationWait } from "../pins/before-migration.ts";
-import { coveredStorage, serviceForTask, stays, staysByDefault } from "../pins/pinned.ts";
-import { hasPinRecords } from "../pins/records.ts";
+import { coveredStorage, serviceForTask, stays } from "../pins/pinned.ts";
 import { replicaWait } from "../writers/replicas.ts";
 import { writerWait, writerWaitOn } from "../writers/waits.ts";
 import { placeAccessJob } from "./access-placement.ts";
@@ -167,11 +158,10 @@ export class PinnedPlacer {
   #placePinned(service: Service, task: Task, all: NodeInfo[], now: number): PinnedPlacement {
     const view = this.#view;
     // A further replica has yet to get the anonymous volume in which the first has its database.
-    const further = hasPinRecords(view) && replicaWait(task, service, view);
+    const further = replicaWait(task, service, view);
     if (further) return awaitingData(task, further);
     if (coveredStorage(task, service).length === 0) return this.#placeUnpinned(task, all, now);
     const binding = bindingOf(task, service, this.#pins, view);
-    if (!hasPinRecords(view)) return this.#placeBeforeMigration(service, task, binding, all, now);
     const reason = writerWait(task, service, binding.bound, view);
     if (reason) return awaitingData(task, reason);
     if (binding.bound.length === 0 && this.#inputs?.stacks.delays(task, service, view)) return later;
@@ -195,15 +185,6 @@ export class PinnedPlacer {
     );
     const [wait] = waits.values();
     return wait && placed.unplaced.length > 0 && !placed.awaitsData ? awaitingData(task, wait) : placed;
-  }
-
-  #placeBeforeMigration(service: Service, task: Task, binding: Binding, all: NodeInfo[], now: number): PinnedPlacement {
-    const wait = migrationWait(task, service, binding, this.#view);
-    if (wait) return awaitingData(task, wait);
-    if (!staysByDefault(service)) return this.#place(service, task, binding, all, now, all);
-    const { nodeId = "", sources = [] } = task.predecessor ?? {};
-    const bound = sources.map((source) => [create(VolumePinSchema, { source, nodeId })]);
-    return this.#place(service, task, { ...binding, bound }, all, now, all);
   }
 
   /** Before a slot's first pin, this looks for an existing copy of its volume. */

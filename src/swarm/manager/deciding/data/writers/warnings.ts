@@ -6,7 +6,7 @@ import { writtenStorage } from "../../../../volumes/storage.ts";
 import { isScaledToZero } from "../../../common/tasks.ts";
 import { canBePinned, modelTask, replicasOf, stays } from "../pins/pinned.ts";
 import { pinsOfName } from "../pins/pins.ts";
-import { allPins, hasPinRecords } from "../pins/records.ts";
+import { allPins } from "../pins/records.ts";
 import { bindingOf } from "../placement/binding.ts";
 import { furtherReplicaWait, separationWait } from "./replicas.ts";
 import { writerWait } from "./waits.ts";
@@ -36,7 +36,7 @@ function unpinnedWriterWarnings(service: Service, view: Reader): string[] {
 }
 
 export function writerWarnings(before: Service | undefined, service: Service, view: Reader): string[] {
-  if (isScaledToZero(service) || !hasPinRecords(view)) return [];
+  if (isScaledToZero(service)) return [];
   const name = nameOf(service);
   const binding = stays(service) ? bindingOf(modelTask(service), service, allPins(view), view) : undefined;
   const wait = binding && writerWait(modelTask(service), service, binding.bound, view);

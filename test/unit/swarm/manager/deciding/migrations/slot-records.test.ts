@@ -17,7 +17,7 @@ import { FirstTerm } from "../../../../../../src/swarm/manager/host/first-term.t
 import { missingSlotRecords } from "../../../../../../src/swarm/manager/deciding/migrations/slot-records.ts";
 import { lastHolder } from "../../../../../../src/swarm/manager/deciding/orchestrator/tasks/task.ts";
 import { isUpdateWaiting } from "../../../../../../src/swarm/manager/deciding/orchestrator/updates/update-status.ts";
-import { storedSchemaVersion } from "../../../../../../src/swarm/specs/schema-version.ts";
+import { schemaVersionAfter, storedSchemaVersion } from "../../../../../../src/swarm/specs/schema-version.ts";
 import { MemoryBackend } from "../../../../../../src/swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../../../../../src/swarm/store/store.ts";
 import { swarmOf } from "../../../support/changes.ts";
@@ -25,7 +25,7 @@ import { container } from "../../../support/moves.ts";
 
 const { UPDATING, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 
-/** The service and its tasks as a new leader's loops find them, while a manager of 0.6 remains. */
+/** The service and its tasks as a new leader's loops find them. */
 async function migrated(
   fields: MessageInitShape<typeof ServiceSchema>,
   tasks: MessageInitShape<typeof TaskSchema>[] = [],
@@ -44,7 +44,7 @@ async function migrated(
   const { view } = store;
   store.close();
   assert.deepEqual([...missingSlotRecords(view)], [], "nothing remains");
-  assert.equal(storedSchemaVersion(view), 0);
+  assert.equal(storedSchemaVersion(view), schemaVersionAfter("volumes"), "it waits for no manager");
   return { service: view.get("service", "s") ?? assert.fail("no service"), tasks: view.tasksOfService("s") };
 }
 

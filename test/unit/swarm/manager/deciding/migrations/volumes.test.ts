@@ -1,37 +1,28 @@
-/** The migration "volumes", and what the leader does until it may run. */
+/** The migration "volumes", which completes before the loops start. */
 import assert from "node:assert/strict";
-import { type TestContext, test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { NodeSchema, type Service, TwinPairSchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Cluster, TwinPairSchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { hasPinRecords, writePins } from "../../../../../../src/swarm/manager/deciding/data/pins/records.ts";
 import { taskError } from "../../../../../../src/swarm/status/service-status.ts";
 import { databaseSwarm, force, type Options, scale, UNPINNED, volume } from "../../../support/stateful.ts";
 
-/** A swarm with one manager of 0.6, under which services without a label have no pin. */
-async function mixedSwarm(t: TestContext) {
-  const world = await databaseSwarm(t, { isMigrated: false });
-  const spec = { availability: NodeSpec_Availability.DRAIN };
-  const old = create(NodeSchema, { id: "old", spec, description: { hostname: "old" }, managerStatus: { raftId: 2n } });
-  await world.store.update((tx) => void tx.create("node", old));
-  const dropLabels = ({ id }: Service) =>
-    world.store.update((tx) => {
-      const service = structuredClone(tx.get("service", id) as Service);
-      Object.assign(service.spec?.annotations ?? {}, { labels: {} });
-      tx.update("service", service);
-    });
+/** A swarm whose services have no pin until the upgrade, as under 0.6 or Docker. */
+async function earlierSwarm(t: TestContext) {
+  const world = await databaseSwarm(t);
   return Object.assign(world, {
-    dropLabels,
-    async earlier(options: Options = {}) {
-      const service = await world.deploy({ ...options, labels: UNPINNED });
-      await dropLabels(service);
-      return service;
-    },
-    async upgrade() {
-      assert.ok(!hasPinRecords(world.store.view));
-      await world.store.update((tx) => tx.remove("node", "old"));
+    earlier: (options: Options = {}) => world.deploy({ ...options, labels: UNPINNED }),
+    async upgrade(fields: Partial<Cluster> = {}) {
+      await world.upgradeFrom((tx) => {
+        for (const { id } of tx.all("pin")) tx.remove("pin", id);
+        for (const stored of tx.all("service")) {
+          const service = structuredClone(stored);
+          Object.assign(service.spec?.annotations ?? {}, { labels: {} });
+          tx.update("service", service);
+        }
+        tx.update("cluster", { ...world.control.cluster(), ...fields });
+      });
       await world.run(5_000);
-      assert.ok(hasPinRecords(world.store.view));
     },
     pinned: () =>
       world.control
@@ -42,33 +33,8 @@ async function mixedSwarm(t: TestContext) {
   });
 }
 
-test("until the migration, a task is replaced on its own node, and a slot that never ran names the manager", async (t) => {
-  const world = await mixedSwarm(t);
-  const db = await world.earlier();
-  const { nodeId } = world.task(db);
-  await world.lose(nodeId, 120_000);
-  assert.match(
-    taskError(world.task(db)),
-    new RegExp(
-      `^waiting for node ${nodeId}, which has volume data; if that node is lost, 'skein service release \\w+.1'`,
-    ),
-  );
-  await world.regain(nodeId);
-  await world.update(db, force);
-  assert.deepEqual(
-    world.running(db.id).map((task) => task.nodeId),
-    [nodeId],
-  );
-  const fresh = await world.deploy({ name: "fresh", mounts: [volume("fresh")] });
-  assert.match(taskError(world.task(fresh)), /upgrade Skein on old, or remove that manager/);
-  await assert.rejects(world.control.unpinService(db.id), /upgrade Skein on old/);
-  assert.deepEqual([world.pinned(), world.store.view.all("pin")], [[], []]);
-  await world.upgrade();
-  assert.equal(world.running(fresh.id).length, 1);
-});
-
 test("the migration pins slots where they serve, restarts nothing, and admits those that have run", async (t) => {
-  const world = await mixedSwarm(t);
+  const world = await earlierSwarm(t);
   const on = (id: string) => ({ constraints: [`node.id==${id}`] });
   const services = [
     await world.earlier({ name: "a", ...on("n1") }),
@@ -98,13 +64,12 @@ test("the migration pins slots where they serve, restarts nothing, and admits th
 });
 
 test("the migration never pins a slot to its successor's node, and replaces that successor", async (t) => {
-  const world = await mixedSwarm(t);
+  const world = await earlierSwarm(t);
   const db = await world.deploy({ startFirst: true, labels: UNPINNED });
   const { nodeId } = world.task(db);
   world.startMs = 30_000;
   await world.update(db, force);
   assert.equal(new Set(world.nodesOf(db)).size, 2);
-  await world.dropLabels(db);
   await world.upgrade();
   await world.run(120_000);
   assert.deepEqual(world.pinned(), [`db.1 data ${nodeId}`]);
@@ -115,19 +80,16 @@ test("the migration never pins a slot to its successor's node, and replaces that
 });
 
 test("a twin that waits continues to wait", async (t) => {
-  const world = await mixedSwarm(t);
-  const twin = await world.deploy({ name: "twin" });
+  const world = await earlierSwarm(t);
   const db = await world.earlier();
-  await world.store.update((tx) => {
-    const twinPairs = [create(TwinPairSchema, { firstId: db.id, secondId: twin.id })];
-    tx.update("cluster", { ...world.control.cluster(), twinPairs });
-  });
-  await world.upgrade();
+  for (const id of ["n1", "n2", "n3"]) await world.setNode(id, { availability: NodeSpec_Availability.PAUSE });
+  const twin = await world.earlier({ name: "twin" });
+  await world.upgrade({ twinPairs: [create(TwinPairSchema, { firstId: db.id, secondId: twin.id })] });
   assert.match(taskError(world.task(twin)), /^waiting for service db/);
 });
 
-test("stored pins leave the cluster object whole, over several transactions and an election", async (t) => {
-  const world = await mixedSwarm(t);
+test("stored pins leave the cluster object whole, over several transactions", async (t) => {
+  const world = await earlierSwarm(t);
   const pins = Array.from({ length: 1_200 }, (_, n) =>
     create(VolumePinSchema, {
       source: `v${n}`,
@@ -138,13 +100,6 @@ test("stored pins leave the cluster object whole, over several transactions and 
       generation: 2,
     }),
   );
-  await world.store.update((tx) => writePins(tx, pins));
-  const stop = world.store.onCommit((changes) => {
-    if (changes[0]?.kind !== "pin") return;
-    assert.equal(world.control.pins().length, pins.length);
-    stop();
-    world.elect();
-  });
-  await world.upgrade();
+  await world.upgrade({ volumePins: pins });
   assert.deepEqual([world.control.pins(), world.control.cluster().volumePins], [pins, []]);
 });

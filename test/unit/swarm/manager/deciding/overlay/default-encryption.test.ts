@@ -46,7 +46,7 @@ test("a new overlay network gets the default, unless its options decide", () => 
   assert.throws(() => optionsOf({ "skein.encrypted": "false", encrypted: "" }), /contradict/);
 });
 
-test("Docker, an older Skein and a kernel without WireGuard each prevent the default", () => {
+test("Docker and a kernel without WireGuard each prevent the default", () => {
   const node = (hostname: string, ...plugins: string[]) =>
     create(NodeSchema, {
       description: {
@@ -60,14 +60,10 @@ test("Docker, an older Skein and a kernel without WireGuard each prevent the def
     node("fit", "Manager/skein", "Feature/default-encryption", "Encryption/wireguard"),
     create(NodeSchema, { id: "never registered" }),
     node("docker"),
-    node("old", "Manager/skein", "Encryption/wireguard"),
     node("bare", "Manager/skein", "Feature/default-encryption"),
   ];
   assert.deepEqual(wireguardDefaultObstacles(nodes.slice(0, 2)), []);
-  assert.match(
-    wireguardDefaultObstacles(nodes).join("\n"),
-    /^Docker .* on docker\n.*upgraded on old\n.*WireGuard on bare$/,
-  );
+  assert.match(wireguardDefaultObstacles(nodes).join("\n"), /^Docker .* on docker\n.*WireGuard on bare$/);
 });
 
 async function probe(size: number, drops: Parameters<typeof probedNetwork>[0], broken = -1) {

@@ -401,11 +401,11 @@ test("a node before 0.6 is refused and says why, until it is upgraded; Docker is
       .next();
   };
   const statusOf = () => store.view.get("node", "n")?.status;
-  await assert.rejects(connect("0.5.0"), /runs Skein 0\.5\.0.*0\.6 or later; upgrade it/);
+  await assert.rejects(connect("0.6.0"), /runs Skein 0\.6\.0.*0\.7 or later; upgrade it/);
   await clock.advanceAsync(60_000);
   assert.equal(statusOf()?.state, NodeStatus_State.DOWN);
-  assert.match(statusOf()?.message ?? "", /runs Skein 0\.5\.0/);
-  for (const version of ["0.6.0", "0.10.0", "20.10.24"]) {
+  assert.match(statusOf()?.message ?? "", /runs Skein 0\.6\.0/);
+  for (const version of ["0.7.0", "0.10.0", "20.10.24"]) {
     await Promise.all([connect(version), clock.advanceAsync(5_000)]);
     assert.deepEqual([statusOf()?.state, statusOf()?.message], [NodeStatus_State.READY, ""]);
   }
