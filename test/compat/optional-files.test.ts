@@ -8,6 +8,7 @@ import { after, describe, test } from "node:test";
 import { nullLogger } from "../../src/base/log.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { FlowStore } from "../../src/diagnostics/flows/store.ts";
+import { StatsStore } from "../../src/diagnostics/stats/store.ts";
 import { formerDockerRoot } from "../../src/engine/former-docker-root.ts";
 import { NetworkStore } from "../../src/network/store.ts";
 import { journalPath, readImageIds, readJournal } from "../../src/takeover/journal.ts";
@@ -55,4 +56,18 @@ test("the volumes and images that pruning spares", () => {
   const stored = new PruneExemptions(join(FIXTURES, "prune-exemptions.json"), nullLogger);
   assert.deepEqual([stored.hasVolume("data"), stored.hasVolume("other")], [true, false]);
   assert.ok(stored.hasImage({ id: "", references: ["docker.io/library/alpine:latest"], repoDigests: [] }));
+});
+
+test("the statistics of services", (t) => {
+  const root = mkdtempSync(join(tmpdir(), "optional-files-"));
+  t.after(() => removeTree(root));
+  cpSync(join(FIXTURES, "service-stats.db"), join(root, "stats.db"));
+  using store = new StatsStore(root, nullLogger);
+  const storedCell = {
+    ...{ first: 1, last: 2, ms: 3, cpuMs: 4, throttledMs: 5, memory: 6, oomKills: 7, oomAt: 8, failures: 9, exits: 10 },
+    ...{ received: 11, sent: 12, requests: 13, errors: 14, responseMs: 15 },
+  };
+  const expected = new Map([["shop_web", { stack: "shop", cell: storedCell }]]);
+  assert.deepEqual(store.read(30_000_001, 30_000_002, ""), expected);
+  assert.deepEqual(store.read(30_000_000, 30_000_060, "shop"), expected);
 });

@@ -11,6 +11,8 @@ import { RetainedLogs } from "../../../src/engine/logs/retained-logs.ts";
 import { EventStore } from "../../../src/engine/store/events.ts";
 import { createEvents } from "../../../src/engine/events.ts";
 import { FlowStore } from "../../../src/diagnostics/flows/store.ts";
+import { cellOf } from "../../../src/diagnostics/stats/cells.ts";
+import { StatsStore } from "../../../src/diagnostics/stats/store.ts";
 import { execConfig } from "../../../src/engine/request-schemas.ts";
 import { UsageHistory } from "../../../src/diagnostics/watch/usage-history.ts";
 import { Records } from "../../../src/runtime/images/records.ts";
@@ -92,6 +94,19 @@ export const flowLog: AgingRule = ({ clock, dir }) => {
         day,
         7,
       );
+    },
+  };
+};
+
+export const serviceStats: AgingRule = ({ clock, dir }) => {
+  const store = new StatsStore(dir, log);
+  return {
+    close: () => store[Symbol.dispose](),
+    restart: () => store[Symbol.dispose](),
+    live(day) {
+      const minute = Math.floor(clock.now() / MINUTE_MS);
+      store.add(minute, new Map([[String(day), { stack: "", cell: cellOf(() => 1) }]]));
+      assertRetained([...store.read(0, minute + 1, "").keys()].map(Number), day, 7);
     },
   };
 };
