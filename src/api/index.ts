@@ -31,6 +31,7 @@ import { imageRoutes } from "./images.ts";
 import { networkRoutes } from "./networks.ts";
 import { pluginRoutes } from "./plugins.ts";
 import { showRoutes } from "./show.ts";
+import { statsRoutes } from "./stats.ts";
 import { streamRoutes } from "./streams.ts";
 import { httpsNodeRoutes } from "./swarm/https-node.ts";
 import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
@@ -84,7 +85,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     ...taskImageRoutes(engine, imageHost),
     ...moveCheckRoutes(engine, options.executor),
     ...volumeTransferRoutes(engine),
-    ...httpsNodeRoutes(engine),
+    ...httpsNodeRoutes(engine, () => diagnostics.stats.beforeProxyReload()),
     ...portProbeRoutes(engine),
     ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),
@@ -106,6 +107,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     ...watchRoutes(engine, diagnostics),
     ...doctorRoutes(diagnostics),
     ...flowRoutes(diagnostics),
+    ...statsRoutes(engine, diagnostics),
   ];
 }
 

@@ -78,6 +78,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein alerts rm": ["skein alerts rm 3kq9x0v7m2ab"],
   "skein forward": ["skein forward shop_db 5432", "skein forward shop_db.2 15432:5432"],
   "skein logs": ["skein logs shop", "skein logs --follow --tail 20 shop_db", "skein logs -t --since 10m shop"],
+  "skein top": ["skein top", "skein top --since 1d --sort memory", "skein top shop --since 7d --until 6d --json"],
   "skein watch": ["skein watch services tasks:web"],
   "skein flows": ["skein flows", "skein flows shop_db --refused --since 1h", "skein flows --follow --json"],
   "skein policy": ["skein policy check shop_api shop_db:5432"],

@@ -13,6 +13,7 @@ const groups: Record<string, Record<string, () => Promise<Command>>> = {
     rollback: async () => (await import("./releases/command.ts")).rollbackCommand(),
     compose: async () => (await import("./compose/command.ts")).composeCommand(),
     status: async () => (await import("./show/command.ts")).statusCommand(),
+    top: async () => (await import("./top.ts")).topCommand(),
     doctor: async () => (await import("./doctor/command.ts")).doctorCommand(),
     alerts: async () => (await import("./alerts.ts")).alertsCommand(),
     wait: async () => (await import("./wait.ts")).waitCommand(),

@@ -7,7 +7,7 @@ import { type Clock, sleep } from "../base/time/clock.ts";
 import type { NamedVerdict } from "../diagnostics/rows/types.ts";
 
 const POLL_MS = 500;
-const DEFAULT_TIMEOUT_MS = 600_000;
+export const DEFAULT_WAIT_MS = 600_000;
 /**
  * How long crashes are tolerated after the last service was starting. An application often keeps exiting until its
  * database accepts connections, which is some time after the database has started.
@@ -70,7 +70,7 @@ export async function watchRelease({ read, show, timeoutMs, clock, signal }: Rel
     const hasFailed = failed.some((service) => !mayRecover(service) || (!isPatient && failsAgain(service)));
     if (hasFailed && !outage) return { result: "failed", services };
 
-    const limitMs = timeoutMs ?? DEFAULT_TIMEOUT_MS + Math.max(...services.map(({ delayMs }) => delayMs));
+    const limitMs = timeoutMs ?? DEFAULT_WAIT_MS + Math.max(...services.map(({ delayMs }) => delayMs));
     if (limitMs > 0 && now - progressAt >= limitMs) {
       if (outage) throw outage;
       return { result: failed.length > 0 ? "failed" : "timeout", services };

@@ -117,7 +117,7 @@ function reportText({ name, result, services }: WaitReport): string {
 
 /**
  * Prints the progress and the result for people. The caller prints the JSON and sets the exit status. With `only`, the
- * stack's other services do not count.
+ * stack's other services do not count. `verify` can fail a release whose services are ready.
  */
 export async function waitForRelease(
   target: EngineAddress,
@@ -125,6 +125,7 @@ export async function waitForRelease(
   flags: WaitFlags,
   only?: readonly string[],
   signal?: AbortSignal,
+  verify?: () => Promise<boolean>,
 ): Promise<WaitReport> {
   if (name === "") throw invalid("the name of the stack or service is empty");
   const shown = new Map<string, string>();
@@ -141,9 +142,9 @@ export async function waitForRelease(
     clock: systemClock,
     signal,
   });
-  const outcome = {
+  const outcome: WaitReport = {
     name,
-    result,
+    result: result === "ready" && verify && !(await verify()) ? "failed" : result,
     services: await withPortWarnings(
       target,
       await Promise.all(services.map((service) => withLastLines(target, service))),

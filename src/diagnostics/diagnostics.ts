@@ -10,6 +10,7 @@ import type { HostProblem } from "./health/types.ts";
 import { createViews } from "./inspect/view.ts";
 import { metricsOf } from "./metrics/metrics.ts";
 import { exposition } from "./metrics/text.ts";
+import { StatsRecorder } from "./stats/recorder.ts";
 import type { Tracer } from "./trace/types.ts";
 import { readHost } from "./watch/usage.ts";
 import { UsageHistory } from "./watch/usage-history.ts";
@@ -22,6 +23,7 @@ export type Diagnostics = ReturnType<typeof createDiagnostics>;
 export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostProblem[] = () => []) {
   const flows = new SwarmFlowLog(ctx);
   const usageHistory = new UsageHistory(ctx.clock, readHost);
+  const stats = new StatsRecorder(ctx);
   const findings = async () => currentFindings(ctx, await hostProblems(ctx));
   const alerts = createAlerts(ctx);
   let tracer: Promise<Tracer> | undefined;
@@ -30,12 +32,13 @@ export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostP
     hostProblems: () => monitoredProblems(ctx),
     sendAlert: alerts.send,
     flows,
+    stats,
     usageHistory: { read: (): HostUsageHistory => ({ ...usageHistory.read(), disk: ctx.diskPressure.fullest }) },
     views: createViews(ctx),
     doctor: createDoctor(ctx, setupProblems),
     watch: new WatchHub(ctx, flows),
     /** Returns all metrics in the Prometheus text format. */
-    metrics: async () => exposition(metricsOf(ctx, currentFindings(ctx, await monitoredProblems(ctx)))),
+    metrics: async () => exposition(metricsOf(ctx, currentFindings(ctx, await monitoredProblems(ctx)), stats.totals())),
     /** Returns the tracer of `skein trace`, whose code is loaded on first use. */
     tracer() {
       tracer ??= import("./trace/trace.ts").then(({ createTracer }) => createTracer(ctx));
@@ -44,6 +47,7 @@ export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostP
     async [Symbol.asyncDispose]() {
       alerts[Symbol.dispose]();
       usageHistory[Symbol.dispose]();
+      await stats[Symbol.asyncDispose]();
       await flows[Symbol.asyncDispose]();
     },
   };

@@ -268,7 +268,7 @@ export interface Containers {
    */
   start(ref: string, options?: { readonly isChecked: boolean }): Promise<void>;
   /** `timeout` in seconds: -1 waits for ever, undefined takes the container's own. Throws notModified when stopped. */
-  stop(ref: string, options?: { timeout?: number; signal?: string }): Promise<void>;
+  stop(ref: string, options?: { timeout?: number; signal?: string; isTaskShutdown?: boolean }): Promise<void>;
   restart(ref: string, options?: { timeout?: number; signal?: string }): Promise<void>;
   kill(ref: string, signal?: string): Promise<void>;
   pause(ref: string): Promise<void>;

@@ -1,8 +1,8 @@
 /** Reads a container's resource usage from its cgroup, v1 or v2. */
 import { totalmem } from "node:os";
-import { readFileIfAny } from "../base/storage/file.ts";
+import { readFileIfAny, readText } from "../base/storage/file.ts";
 import { cgroupDir, cgroupTrees } from "../kernel/process/cgroup.ts";
-import type { ProcessStats } from "./types.ts";
+import type { CgroupUsage, ProcessStats } from "./types.ts";
 
 /** Ticks per second of cpuacct.stat; fixed on every Linux that Node runs on. */
 const HERTZ = 100;
@@ -12,6 +12,34 @@ export function readStats(cgroup: string): ProcessStats {
   const read = new Date().toISOString();
   return { read, ...(cgroupTrees().unified ? unified(cgroup) : legacy(cgroup)) };
 }
+
+/** Returns a file of the cgroup, or "". */
+export type CgroupFiles = (controller: string, file: string) => string;
+
+export const cgroupFiles =
+  (cgroup: string): CgroupFiles =>
+  (controller, file) => {
+    const dir = cgroupDir(cgroup, controller);
+    return dir ? readText(`${dir}/${file}`) : "";
+  };
+
+const fieldIn = (text: string, name: string): number => Number(new RegExp(`^${name} (\\d+)`, "m").exec(text)?.[1] ?? 0);
+
+/** Undefined if the cgroup is gone. */
+export function readUsage(read: CgroupFiles, isUnified = cgroupTrees().unified): CgroupUsage | undefined {
+  const cpu = read("cpu", "cpu.stat");
+  const used = read("memory", isUnified ? "memory.current" : "memory.usage_in_bytes");
+  if (cpu === "" && used === "") return undefined;
+  const reclaimable = fieldIn(read("memory", "memory.stat"), isUnified ? "inactive_file" : "total_inactive_file");
+  return {
+    cpuNs: isUnified ? 1000 * fieldIn(cpu, "usage_usec") : Number(read("cpuacct", "cpuacct.usage")),
+    throttledNs: throttlingOf(parseFlat(cpu)).throttledNs,
+    memory: Math.max(0, Number(used) - reclaimable),
+  };
+}
+
+export const readPeakMemory = (read: CgroupFiles, isUnified = cgroupTrees().unified): number | undefined =>
+  Number(read("memory", isUnified ? "memory.peak" : "memory.max_usage_in_bytes")) || undefined;
 
 /** Parses a cgroup file that has "name value" on each line. */
 export function parseFlat(text: string): Record<string, number> {

@@ -579,6 +579,18 @@ export interface StartedProcess {
   readonly exit: Promise<ExitStatus>;
   /** For a container's main process: reports each OOM kill of any process in the container, until this one exits. */
   readonly onOomKill?: (listener: () => void) => void;
+  /** For a container's main process: reads its cgroup, which may still exist when `exit` resolves. */
+  readonly usage?: () => CgroupUsage | undefined;
+  /** The most memory that the cgroup has had, cache included, if the kernel still knows it. */
+  readonly peakMemory?: () => number | undefined;
+}
+
+/** The part of `ProcessStats` that is cheap enough to read all the time. */
+export interface CgroupUsage {
+  readonly cpuNs: number;
+  readonly throttledNs: number;
+  /** Without the reclaimable page cache, as in `docker stats`. */
+  readonly memory: number;
 }
 
 export interface ExecSpec {

@@ -56,6 +56,9 @@ test("every route responds as described", async () => {
   const plain = "status networks gossip services ports usage events flows doctor doctor/facts rebalance rebalance/plan";
   for (const path of [...plain.split(" "), "swarm/networks", "images/clock"]) await check(`GET ${path}`);
   await check("GET doctor/listeners");
+  await check("GET stats", "stats?since=1h");
+  await check("POST stats/node", "", { name: "", bounds: [0, 1], isLive: true });
+  await check("GET stats/node/traffic");
   await check("GET doctor/ports", `doctor/ports?services=${await docker("service inspect -f {{.ID}} s_web")}`);
   await check("POST services/warnings", "", web.Spec);
   await check("GET store");
@@ -217,14 +220,17 @@ test("every route responds as described", async () => {
   });
   await check("POST https/node/configure", "", { taskId: proxy });
   await check("GET https/node/sockets", `https/node/sockets?taskId=${proxy}`);
+  await check("GET https/pages", "https/pages?stack=s");
   await check("POST https/disable");
 
   const all = Object.entries(document.paths).flatMap(([path, methods]) =>
     Object.keys(methods as object).map((method) => `${method.toUpperCase()} ${path}`),
   );
   // The first needs a manager's token, as `transfers/receive` does, and is part of every image transfer. The second has no document.
+  // `https/node/page` needs a proxy that runs HAProxy.
+  const needMore = ["POST /skein/v1/transfers/receive", "POST /skein/v1/https/node/page"];
   assert.deepEqual(
-    all.filter((route) => !tried.has(route) && route !== "POST /skein/v1/transfers/receive"),
+    all.filter((route) => !tried.has(route) && !needMore.includes(route)),
     ["POST /skein/v1/images/send", "POST /skein/v1/nodes/{id}/connect"],
   );
 });

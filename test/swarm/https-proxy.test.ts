@@ -10,6 +10,15 @@ import { test } from "node:test";
 import { connect as tlsConnect } from "node:tls";
 import { proxyHeader } from "../../src/network/userland-proxy/proxy-protocol.ts";
 import { proxyPorts, relayPorts } from "../../src/swarm/https/haproxy.ts";
+import { systemClock } from "../../src/base/time/clock.ts";
+import { abstractPath } from "../../src/engine/swarm/proxy-socket.ts";
+import {
+  COUNTERS_COMMAND,
+  COUNTERS_SOCKET,
+  countedSince,
+  parseCounters,
+} from "../../src/swarm/https/haproxy-counters.ts";
+import { PAGE_CHECK_SOCKET, pageStatus } from "../../src/swarm/https/page-check.ts";
 import { localProxy } from "../support/https/local-proxy.ts";
 import { consistently, eventually, hold } from "../support/wait.ts";
 
@@ -203,4 +212,35 @@ test("a PROXY header is believed only on a relay port, and from ingress", async 
   assert.equal((await send(relayPorts.https, "127.85.0.1")).headers["x-forwarded-for"], "2001:db8::7");
   await assert.rejects(send(relayPorts.https, "127.86.0.1"));
   await assert.rejects(send(proxyPorts.https, "127.85.0.1"));
+});
+
+test("the counters have each domain's requests once, and the page check follows redirects and is not counted", async (t) => {
+  const proxy = await localProxy(t);
+  let isCut = false;
+  const { stop } = await proxy.site("shop", `${A},b.example.com`, {}, ({ url, socket }, response) => {
+    if (url === "/cut" && !isCut) {
+      isCut = true;
+      return socket.destroy();
+    }
+    if (url === "/") return response.writeHead(302, { location: "/fail" }).end();
+    return url === "/fail" && response.writeHead(500).end();
+  });
+  await proxy.start();
+  const open = (name: string) => createConnection(abstractPath(proxy.host + name));
+  const counted = async () => {
+    const socket = open(COUNTERS_SOCKET);
+    socket.write(COUNTERS_COMMAND);
+    const routes = countedSince(undefined, parseCounters(await text(socket)));
+    return routes.map(({ service, domain, requests, errors }) => `${service} ${domain} ${requests} ${errors}`).sort();
+  };
+  for (const path of ["ok", "cut", "fail"]) await proxy.fetch(URL_A + path);
+  await proxy.fetch("https://b.example.com/ok", { method: "POST" }, "x");
+  await proxy.fetch(`http://${A}/redirected`);
+  await proxy.fetch("http://unknown.example.com/");
+  assert.equal(await pageStatus(URL_A, () => open(PAGE_CHECK_SOCKET), systemClock), 500);
+  assert.equal(await pageStatus(`${URL_A}ok`, () => open(PAGE_CHECK_SOCKET), systemClock), 200);
+  assert.deepEqual(await counted(), [`shop ${A} 3 1`, "shop b.example.com 1 0"]);
+  stop();
+  assert.equal((await proxy.fetch(`${URL_A}ok`, { method: "POST" }, "x")).status, 503);
+  assert.deepEqual(await counted(), [`shop ${A} 4 2`, "shop b.example.com 1 0"]);
 });

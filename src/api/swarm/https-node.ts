@@ -7,10 +7,12 @@ import { HTTPS_PROXY } from "../../base/net/https-labels.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { execConfig } from "../../engine/request-schemas.ts";
 import { SERVICE_NAME_LABEL } from "../../engine/swarm/container.ts";
+import { connectToProxy } from "../../engine/swarm/proxy-socket.ts";
 import { TASK_LABEL } from "../../engine/swarm/task-label.ts";
 import type { AttachIo, Engine } from "../../engine/types.ts";
 import { httpsCalls } from "../../swarm/calls/https-calls.ts";
 import { installConfiguration, type ProxyContainer, servedHash } from "../../swarm/https/install.ts";
+import { PAGE_CHECK_SOCKET, pageStatus } from "../../swarm/https/page-check.ts";
 import { proxyPublishedPorts } from "../../swarm/https/proxy-spec.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { nodeRoute } from "./node-route.ts";
@@ -64,15 +66,25 @@ async function portHolders({ containers, network: { view } }: Engine) {
   return holders;
 }
 
-export function httpsNodeRoutes(engine: Engine): ApiRoute[] {
+export function httpsNodeRoutes(engine: Engine, beforeReload: () => Promise<void>): ApiRoute[] {
   const installing = new KeyedMutex();
   return [
     // Installs a configuration in an HTTPS proxy, and returns the hash of the one that it serves.
     nodeRoute(httpsCalls.configure, async ({ taskId, configuration }, signal) => {
       const container = await proxyContainer(engine, taskId, signal);
-      if (configuration)
-        await installing.run(taskId, () => installConfiguration(container, configuration, systemClock));
+      if (configuration) {
+        await installing.run(taskId, async () => {
+          await beforeReload();
+          await installConfiguration(container, configuration, systemClock);
+        });
+      }
       return { hash: servedHash(container) };
+    }),
+
+    // Requests a page from an HTTPS proxy, and returns only its status.
+    nodeRoute(httpsCalls.page, async ({ taskId, url }, signal) => {
+      const { pid } = await proxyContainer(engine, taskId, signal);
+      return { status: await pageStatus(url, (limit) => connectToProxy(pid, PAGE_CHECK_SOCKET, limit), systemClock) };
     }),
 
     // Lists the programs and containers that have port 80 or 443 of this host.

@@ -5,9 +5,10 @@ import { probePort } from "../../base/net/tcp-probe.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import type { HttpsManager } from "../../swarm/https/context.ts";
 import { disableHttps, enableHttps, planHttps } from "../../swarm/https/enable.ts";
+import { firstPages } from "../../swarm/https/first-pages.ts";
 import { readDirectory } from "../../swarm/https/outside.ts";
 import { httpsStatus, probedStatus } from "../../swarm/https/status.ts";
-import type { HttpsEnabled, HttpsPlan, HttpsStatus } from "../../swarm/https/types.ts";
+import type { FirstPage, HttpsEnabled, HttpsPlan, HttpsStatus } from "../../swarm/https/types.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
@@ -46,6 +47,13 @@ export function httpsRoutes(api: SwarmApi): ApiRoute[] {
         ? await probedStatus(control, caller, clock.now(), signal)
         : httpsStatus(control, clock.now());
       return json(status);
+    }),
+
+    // Requests the first page of each domain of the `stack` from a proxy, and returns the statuses.
+    swarmRoute("GET", "/skein/v1/https/pages", async ({ query, signal }) => {
+      const { control, caller } = managerOf(api, signal);
+      const pages: FirstPage[] = await firstPages(control, caller, query.string("stack"), signal);
+      return json({ pages });
     }),
 
     // Checks whether HTTPS can be enabled with these options, and returns the CA's terms of service.

@@ -47,13 +47,13 @@ export interface SwarmApi {
 const NOT_A_MANAGER =
   'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.';
 
-export function nodeOf(api: SwarmApi): SwarmNode {
+export function nodeOf(api: Pick<SwarmApi, "node">): SwarmNode {
   const node = api.node();
   if (!node) throw unavailable(NOT_A_MANAGER);
   return node;
 }
 
-export const controlOf = (api: SwarmApi): ControlApi => nodeOf(api).control();
+export const controlOf = (api: Pick<SwarmApi, "node">): ControlApi => nodeOf(api).control();
 
 const httpCodes: ReadonlyMap<status, ErrorCode> = new Map([
   [status.INVALID_ARGUMENT, "invalid"],

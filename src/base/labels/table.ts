@@ -181,6 +181,17 @@ export const labelTable = {
     page: "reference/https.md",
     meanings: { "*": "Its domains use the certificate in the secret {value}, which is not renewed automatically." },
   },
+  "skein.https.check": {
+    scopes: ["service"],
+    value: ["true", "false"],
+    change: "at once",
+    help: "Whether errors of the service's domains fail a `skein deploy` and count as a problem. Turn it off for a maintenance page.",
+    page: "monitoring.md",
+    meanings: {
+      true: "Errors of its domains fail a deploy, and count as a problem.",
+      false: "Errors of its domains neither fail a deploy nor count as a problem.",
+    },
+  },
   "skein.https.redirects": {
     scopes: ["service"],
     value: "domains",

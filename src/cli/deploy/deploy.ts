@@ -15,6 +15,7 @@ import { applyDeploy } from "./apply.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
 import { printProjectDomains } from "./domains.ts";
+import { beginPageCheck } from "./first-pages.ts";
 import { ProjectImages } from "./images.ts";
 import { findJobWriters } from "./job-writers.ts";
 import { describeServiceImage, findManagerImage } from "./manager-images.ts";
@@ -116,6 +117,10 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
     if (!flags.yes) await lock.confirm(`Deploy ${name}?`);
     if (!(await isPlanCurrent(target, plan))) return "outdated";
   }
+  const checkPages = await beginPageCheck(target, name, plan.comparison.services, {
+    timeoutMs: flags.timeout,
+    signal: lock.signal,
+  });
   await images.setTags();
   await applyDeploy({ target, flags, lock, stack, plan, paths });
   await recordVariables(target, loaded, stack);
@@ -127,7 +132,7 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
         resumeAfterJobs(target, stack.project, writer, flags.timeout, lock.signal),
       ),
     );
-  if (!(await lock.awaitRelease(flags, services, resumeWriters))) return;
+  if (!(await lock.awaitRelease(flags, services, resumeWriters, checkPages))) return;
   await images.builds.removeUnusedTags(name);
   const publishing = plan.comparison.services.filter(
     ({ after }) => deployedSpec(after, "").EndpointSpec.Ports.length > 0,

@@ -65,10 +65,15 @@ export class CommandLock extends DeployLock {
   }
 
   /** Waits for the services and for `alongside`, stores the result, and sets the exit status. Returns whether it is ready. */
-  async awaitRelease(flags: WaitFlags, services: readonly string[], alongside?: () => Promise<unknown>) {
+  async awaitRelease(
+    flags: WaitFlags,
+    services: readonly string[],
+    alongside?: () => Promise<unknown>,
+    verify?: () => Promise<boolean>,
+  ) {
     await this.beginWaiting();
     const [{ result }] = await Promise.all([
-      waitForRelease(this.#target, this.#stack, flags, services, this.signal),
+      waitForRelease(this.#target, this.#stack, flags, services, this.signal, verify),
       alongside?.(),
     ]);
     await this.finish(result === "ready" ? "ready" : "failed");

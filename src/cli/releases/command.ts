@@ -7,7 +7,7 @@ import { type OutputFlags, printJson } from "../follow.ts";
 import { writeStdout } from "../output.ts";
 import { table } from "../show/table.ts";
 import { waitTimeoutOption } from "../wait.ts";
-import { localMinute } from "./local-minute.ts";
+import { localMinute } from "../../base/time/local-minute.ts";
 import type { RollbackFlags } from "./rollback.ts";
 
 export function releasesCommand(): Command {

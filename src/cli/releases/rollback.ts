@@ -12,7 +12,7 @@ import { asText, planDetail, planRow, publishLines, servicePlanLines } from "../
 import { writeStdout } from "../output.ts";
 import type { WaitFlags } from "../wait.ts";
 import { CommandLock, planAgain } from "./command-lock.ts";
-import { localMinute } from "./local-minute.ts";
+import { localMinute } from "../../base/time/local-minute.ts";
 
 export interface RollbackFlags extends WaitFlags {
   readonly exclude?: readonly string[];

@@ -6,6 +6,7 @@ import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { parseNodeResponse } from "../../base/untrusted-schema.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { queryNode, queryNodes } from "../../engine/swarm/node-query.ts";
+import type { RouteTraffic } from "../../swarm/calls/stats-calls.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { nodeFacts } from "../doctor/facts.ts";
 import { distinctFindings, hostFindings, subjectOf } from "../health/findings.ts";
@@ -15,6 +16,8 @@ import { monitoredProblems } from "../doctor/listeners.ts";
 import { serviceStates } from "../health/swarm-findings.ts";
 import type { HostProblem } from "../health/types.ts";
 import { volumeRecordsOf } from "../rows/service-data.ts";
+import { siteErrorFindings } from "../health/site-errors.ts";
+import { swarmTraffic } from "../stats/swarm-stats.ts";
 import { sightingsOf } from "./sightings.ts";
 import type { AlertInputs } from "./tracker.ts";
 
@@ -28,15 +31,21 @@ const isReady = ({ status }: Node) => status?.state === NodeStatus_State.READY;
 export function alertObserver(ctx: EngineContext): (control: ControlApi) => Promise<AlertInputs> {
   const { clock } = ctx;
   let answers = new Map<string, readonly HostProblem[]>();
+  let traffic: { readonly routes: readonly RouteTraffic[]; readonly at: number } | undefined;
   let polledAt = Number.NEGATIVE_INFINITY;
 
   async function poll(control: ControlApi): Promise<void> {
     const ownId = ctx.swarm()?.node.local().nodeId;
     const parse = (response: unknown) => parseNodeResponse(problemList, response).problems;
     const query = { control, clock, parse, path: "/skein/v1/problems", timeoutMs: POLL_TIMEOUT_MS };
-    const outcomes = await queryNodes(control.nodes().filter(isReady), (node) =>
-      node.id === ownId ? monitoredProblems(ctx) : queryNode(node, query),
-    );
+    const at = clock.now();
+    const [outcomes, routes] = await Promise.all([
+      queryNodes(control.nodes().filter(isReady), (node) =>
+        node.id === ownId ? monitoredProblems(ctx) : queryNode(node, query),
+      ),
+      swarmTraffic({ control, clock }),
+    ]);
+    traffic = { routes, at };
     answers = new Map(outcomes.flatMap((outcome) => ("value" in outcome ? [[outcome.node.id, outcome.value]] : [])));
   }
 
@@ -44,7 +53,10 @@ export function alertObserver(ctx: EngineContext): (control: ControlApi) => Prom
     const ageMs = clock.steady() - polledAt;
     if (ageMs >= POLL_MS) {
       // Answers from an earlier term are stale. The poll is not awaited, so that a slow node delays no message.
-      if (ageMs > 2 * POLL_MS) answers = new Map();
+      if (ageMs > 2 * POLL_MS) {
+        answers = new Map();
+        traffic = undefined;
+      }
       polledAt = clock.steady();
       poll(control).catch((error) => ctx.log.warn("failed to ask the nodes for their problems", { error }));
     }
@@ -58,7 +70,11 @@ export function alertObserver(ctx: EngineContext): (control: ControlApi) => Prom
     );
     const now = clock.now();
     const services = serviceStates(control, volumeRecordsOf(control), now);
-    const findings = distinctFindings([...ofNodes, ...currentFindings(ctx, [], services, control)]);
+    const findings = distinctFindings([
+      ...ofNodes,
+      ...currentFindings(ctx, [], services, control),
+      ...(traffic ? siteErrorFindings(control, traffic.routes, traffic.at) : []),
+    ]);
     return {
       findings,
       sightings: sightingsOf(findings, services, control, now),

@@ -46,6 +46,8 @@ export function sightingsOf(
   );
   return findings.flatMap((finding) => {
     if (intended.has(finding.code)) return [];
+    // The finding itself means that the errors have lasted.
+    if (finding.code.startsWith("site-errors")) return { key: finding.id, finding, delayMs: 0 };
     const service = states.get(finding.id);
     const object = swarm.service(finding.about);
     if (service && object && !service.job) {

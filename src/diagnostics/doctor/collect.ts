@@ -17,6 +17,8 @@ import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { alertFindings } from "../health/alert-findings.ts";
 import { dataPathPortOf, ownSubject } from "../health/blocked-paths.ts";
 import { subjectOf } from "../health/findings.ts";
+import { siteErrorFindings } from "../health/site-errors.ts";
+import { swarmTraffic } from "../stats/swarm-stats.ts";
 import { blockedPortsOf } from "./blocked-ports.ts";
 import {
   type CheckedNode,
@@ -46,20 +48,21 @@ export async function collectFacts(
   const node = ctx.swarm()?.node;
   const local = node?.local();
   const ownId = local?.nodeId;
-  const [facts, { control, manager, others, blockedPorts }] = await Promise.all([
+  const [facts, { control, manager, others, blockedPorts, traffic }] = await Promise.all([
     localFacts(),
     (async () => {
       const found = node && local?.isManager && local.state === "active" ? await withQuorum(ctx, node) : {};
       const ready = found.control
         ?.nodes()
         .filter(({ id, status }) => id !== ownId && status?.state === NodeStatus_State.READY);
-      const [others, blockedPorts] = found.control
+      const [others, blockedPorts, traffic] = found.control
         ? await Promise.all([
             askNodes(ctx, found.control, ready ?? [], deadline.signal),
             probePorts(ctx, found.control, deadline.signal),
+            swarmTraffic({ control: found.control, clock, signal: deadline.signal }),
           ])
-        : [[], []];
-      return { ...found, others, blockedPorts };
+        : [[], [], []];
+      return { ...found, others, blockedPorts, traffic };
     })(),
   ]);
   const own = { subject: ownSubject(ctx), facts, askedAt: facts.receivedAt, answeredAt: facts.sentAt };
@@ -71,7 +74,11 @@ export async function collectFacts(
     checked: [own, ...others.filter((node) => "facts" in node)],
     unchecked: others.filter((node) => "reason" in node),
     blockedPorts,
-    swarm: control && { ...swarmFacts(control), https: httpsStatus(control, clock.now()) },
+    swarm: control && {
+      ...swarmFacts(control),
+      https: httpsStatus(control, clock.now()),
+      siteErrors: siteErrorFindings(control, traffic, clock.now()),
+    },
     manager,
   };
 }

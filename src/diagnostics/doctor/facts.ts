@@ -193,6 +193,7 @@ export interface SwarmFacts {
   readonly schemaVersion: number;
   readonly undeliveredAlerts?: readonly Finding[];
   readonly https?: HttpsStatus;
+  readonly siteErrors?: readonly Finding[];
   readonly rootExpiresAt: number | undefined;
   /** The validity of the certificates that the managers issued last, by node. */
   readonly certificates: ReadonlyMap<string, { readonly notBefore: number; readonly notAfter: number }>;

@@ -75,6 +75,7 @@ function trackedState({ checked, swarm, manager, at }: DoctorFacts): { tracked: 
     ...copyFindings(swarm.nodes, swarm.pins ?? []),
     ...(swarm.undeliveredAlerts ?? []),
     ...(swarm.https ? httpsFindings(swarm.https) : []),
+    ...(swarm.siteErrors ?? []),
     ...ofStore,
   ];
   return { tracked, counts: countServices(services) };

@@ -437,6 +437,21 @@ export const doctorKinds = {
     "bad",
     "Make the program listen on 0.0.0.0; for Next.js, set HOSTNAME=0.0.0.0.",
   ),
+  "site-errors": kind(
+    "services",
+    "bad",
+    "See `docker service logs {name}` and `skein top {name} --since 1h`. If it is intended, set the label `skein.https.check=false`.",
+  ),
+  "site-errors-release": kind(
+    "services",
+    "bad",
+    "See `docker service logs {name}`. `skein rollback {stack}` goes back.",
+  ),
+  "site-errors-update": kind(
+    "services",
+    "bad",
+    "See `docker service logs {name}`. `docker service rollback {name}` goes back.",
+  ),
   "listener-missing": kind(
     "listeners",
     "bad",

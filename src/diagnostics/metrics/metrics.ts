@@ -6,6 +6,8 @@ import type { EngineContext } from "../../engine/context.ts";
 import { dataPathMetrics } from "./data-paths.ts";
 import { engineMetrics, processMetrics } from "./host.ts";
 import { networkMetrics } from "./network.ts";
+import type { ServiceTotals } from "../stats/recorder.ts";
+import { serviceMetrics } from "./services.ts";
 import { swarmMetrics } from "./swarm.ts";
 import type { MetricFamily } from "./text.ts";
 import type { Finding } from "../health/types.ts";
@@ -22,10 +24,15 @@ function problemMetrics(findings: readonly Finding[]): MetricFamily {
   };
 }
 
-export const metricsOf = (ctx: EngineContext, findings: readonly Finding[]): MetricFamily[] => [
+export const metricsOf = (
+  ctx: EngineContext,
+  findings: readonly Finding[],
+  services: readonly ServiceTotals[],
+): MetricFamily[] => [
   ...engineMetrics(ctx),
   problemMetrics(findings),
   ...swarmMetrics(ctx.swarm()?.node),
+  ...serviceMetrics(services),
   ...networkMetrics(ctx.network),
   ...dataPathMetrics(ctx),
   ...processMetrics(ctx),

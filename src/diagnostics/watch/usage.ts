@@ -1,7 +1,7 @@
 /** The watch topics `load` and `usage`, which sample the CPU, memory and network usage of the host and containers. */
 import { readFile } from "node:fs/promises";
 import type { EngineContext } from "../../engine/context.ts";
-import { netCounters } from "../../engine/containers/stats.ts";
+import { trafficIn } from "../stats/task-meter.ts";
 import { taskIdOf } from "../../engine/swarm/container.ts";
 import type { RowSource } from "./row-source.ts";
 import type { UsageRow } from "./types.ts";
@@ -60,9 +60,7 @@ async function readContainer(ctx: EngineContext, id: string, atMs: number): Prom
     const { cpu, memory } = await ctx.runtime.stats(id);
     // A container on the host network would report the host's traffic.
     const isOwn = hostConfig.NetworkMode !== "host";
-    const links = isOwn ? Object.values(netCounters(await textOf(`/proc/${state.pid}/net/dev`))) : [];
-    const sum = (name: "rx_bytes" | "tx_bytes") =>
-      links.reduce((total: number, link) => total + Number((link as Record<string, unknown>)[name] ?? 0), 0);
+    const traffic = trafficIn(isOwn ? await textOf(`/proc/${state.pid}/net/dev`) : "");
     // Exclude the reclaimable page cache, as `docker stats` does.
     const reclaimable = memory.stats.total_inactive_file ?? memory.stats.inactive_file ?? 0;
     return {
@@ -70,8 +68,7 @@ async function readContainer(ctx: EngineContext, id: string, atMs: number): Prom
       cpuNs: cpu.usageNs,
       memory: Math.max(0, memory.usage - reclaimable),
       limit: memory.limit,
-      received: sum("rx_bytes"),
-      sent: sum("tx_bytes"),
+      ...traffic,
     };
   } catch {
     // The container has just exited.

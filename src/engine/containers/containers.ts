@@ -52,7 +52,11 @@ export function createContainers(
     nestedVolumes: () => nestedVolumes(ctx),
     create: (request) => createContainer(ctx, request),
     start: async (ref, options) => startContainer(ctx, get(ref), options?.isChecked ? undefined : checkStart),
-    stop: async (ref, options) => stopContainer(ctx, get(ref), options),
+    async stop(ref, options) {
+      const container = get(ref);
+      if (options?.isTaskShutdown) container.isTaskShutdown = true;
+      await stopContainer(ctx, container, options);
+    },
     restart: async (ref, options = {}) => restart(ctx, get(ref), options, checkStart),
     kill: async (ref, signal) => kill(ctx, get(ref), signal || undefined),
     pause: async (ref) => pause(ctx, get(ref)),

@@ -88,6 +88,8 @@ export class Container {
   thaws = 0;
   /** A removal is in progress, so it must not be started. */
   removal = false;
+  /** The swarm has stopped it, so its exit is no failure of its task. */
+  isTaskShutdown = false;
   /** Number of `docker restart` calls in progress. While there is one, an exit does not remove a --rm container. */
   restarts = 0;
   /** The content that the engine last wrote to its /etc files. Anything else in them was added by the user. */

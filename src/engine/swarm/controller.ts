@@ -416,7 +416,7 @@ export class ContainerController implements TaskController {
     };
     await withdraw(this.#host, this.#task, container, signal);
     try {
-      await orAbort(containers.stop(state.id, { timeout }), signal);
+      await orAbort(containers.stop(state.id, { timeout, isTaskShutdown: true }), signal);
     } catch (error) {
       if (signal.aborted) throw error;
       // The task is not finished while its container runs. The cause, such as a full disk, may be gone at the next

@@ -16,6 +16,7 @@ import { bundledDir } from "../../base/process/programs.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { sleep, systemClock } from "../../base/time/clock.ts";
 import { pollUntil } from "../../base/time/repeat.ts";
+import { cgroupFiles, readPeakMemory, readUsage } from "../stats.ts";
 import { cgroupProcesses, cgroupTrees, oomKills } from "../../kernel/process/cgroup.ts";
 import { withCgroupWarmup } from "../../kernel/process/cgroup-migration-warmup.ts";
 import type { AppArmor } from "../apparmor.ts";
@@ -296,7 +297,16 @@ export class TaskContainers {
       }
       if (this.#live.get(id) === live) this.#live.delete(id);
     });
-    const live: Live = { pid, io, exit, reaped, onOomKill: (listener) => this.#exits.onOomKill(id, listener) };
+    const files = cgroupFiles(cgroupOf(cgroup));
+    const live: Live = {
+      pid,
+      io,
+      exit,
+      reaped,
+      onOomKill: (listener) => this.#exits.onOomKill(id, listener),
+      usage: () => readUsage(files),
+      peakMemory: () => readPeakMemory(files),
+    };
     this.#live.set(id, live);
     return live;
   }

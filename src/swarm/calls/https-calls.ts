@@ -27,6 +27,15 @@ export const httpsCalls = {
     { method: "GET", path: "/skein/v1/https/node/ports", fieldsIn: "query" },
     { request: noFields, response: z.array(z.object({ port: z.number(), holder: text })) },
   ),
+  /** Requests a page from a proxy, and returns its status, or 0 if none arrives in time. */
+  page: nodeCall(
+    { method: "POST", path: "/skein/v1/https/node/page", fieldsIn: "body" },
+    {
+      request: z.object({ taskId: z.string(), url: z.url() }),
+      response: z.object({ status: z.number() }),
+      timeoutMs: () => 20_000,
+    },
+  ),
   /** Returns the listening TCP sockets of a task that has a domain, or null if the task is not in service. */
   sockets: nodeCall(
     { method: "GET", path: "/skein/v1/https/node/sockets", fieldsIn: "query" },

@@ -2,7 +2,9 @@
 import { hash } from "node:crypto";
 import { nameOf } from "../status/names.ts";
 import { accountThumbprint } from "./certificate.ts";
+import { counterConfiguration } from "./haproxy-counters.ts";
 import { passwordConfiguration } from "./haproxy-passwords.ts";
+import { pageCheckFrontend } from "./page-check.ts";
 import type { HttpsSettings } from "./records.ts";
 import type { Site, SiteRoute } from "./sites.ts";
 import { type SwarmAddresses, trustMap } from "./trust.ts";
@@ -40,7 +42,7 @@ const common = `global
   fd-hard-limit 65536
   tune.bufsize 32768
   ssl-default-bind-options ssl-min-ver TLSv1.2
-
+${counterConfiguration.global}
 defaults
   mode http
   log global
@@ -101,7 +103,7 @@ function frontend(
   http-request redirect location %[var(txn.backend)]%[pathq] code 308 if { var(txn.backend) -m beg https:// }
   http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless { var(txn.secure) -m bool }
 ${passwordRules}  http-request return status 404 ${page("404 Not Found", "No service has this path.")} unless { var(txn.backend) -m found }
-  http-request del-header '^(forwarded|x[-_]real[-_]ip|x[-_]forwarded[-_](for|host|port|prefix|proto|protocol|scheme|server|ssl))$' -m reg
+${counterConfiguration.rules}  http-request del-header '^(forwarded|x[-_]real[-_]ip|x[-_]forwarded[-_](for|host|port|prefix|proto|protocol|scheme|server|ssl))$' -m reg
   http-request set-header x-forwarded-for %[src]
   http-request set-header x-real-ip %[src]
   http-request set-header x-forwarded-proto https
@@ -177,6 +179,8 @@ export function proxyConfiguration(
     frontend(settings, swarm, passwords.rules),
     ...new Set(routes.map(backends)),
     ...passwords.sections,
+    counterConfiguration.section,
+    pageCheckFrontend,
   ];
   const main = [common, ...sections].join("\n");
   const digest = hash("sha256", JSON.stringify([main, files])).slice(0, 32);

@@ -84,3 +84,12 @@ export interface HttpsEnabled {
   readonly reason: string;
   readonly warnings: readonly string[];
 }
+
+export interface FirstPage {
+  readonly url: string;
+  readonly service: string;
+  /** After the redirects within the domain; 0 if no response arrived in time. */
+  readonly status?: number;
+  /** Why no proxy could be asked. */
+  readonly error?: string;
+}
