@@ -11,6 +11,7 @@ import { usePortHost } from "../capabilities.ts";
 import { Ago, Port, ReplicaBar } from "../components/common.tsx";
 import { StandaloneContainers } from "../components/containers.tsx";
 import { DoctorChecks, Findings, mergeFindings, useDoctor } from "../components/findings.tsx";
+import { LargestUsers } from "../components/service-stats.tsx";
 import { isHealthy } from "../components/tiles.tsx";
 import { UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
 import { changeOf } from "../../src/console-server/event-text.ts";
@@ -77,6 +78,7 @@ export function OverviewPage() {
       )}
       {!summary.services && <ThisHost />}
       {nodes.length > 0 && <Nodes nodes={nodes} />}
+      {services.length > 0 && <LargestUsers />}
       {!summary.services && <StandaloneContainers host={summary.host} />}
       <div class="columns two">
         <div>

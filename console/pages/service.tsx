@@ -14,6 +14,7 @@ import { Load, useUsage } from "../components/load.tsx";
 import { PolicyCheck } from "../components/policy-check.tsx";
 import { ServiceButtons } from "../components/service-buttons.tsx";
 import { ServiceData } from "../components/service-data.tsx";
+import { StatsCharts } from "../components/service-stats.tsx";
 import { openTerminal } from "../components/terminals.tsx";
 import { matches, parseFilter } from "../filter.ts";
 import { count } from "../format.ts";
@@ -192,6 +193,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
           />
         )}
       />
+      <StatsCharts key={service.id} stack={service.stack} service={service.name} />
       <ServiceData service={service} />
       <Configuration id={service.id} />
       <Balance service={service} />

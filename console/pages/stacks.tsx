@@ -7,6 +7,7 @@ import { Deploy } from "../components/deploy.tsx";
 import { Port, Reason, ReplicaBar, serviceTrouble } from "../components/common.tsx";
 import { Releases } from "../components/releases.tsx";
 import { RemoveStack } from "../components/remove-stack.tsx";
+import { StatsCharts } from "../components/service-stats.tsx";
 import { networkAt, serviceAt, stackAt } from "../router.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { byName, count } from "../format.ts";
@@ -86,6 +87,7 @@ export function StackPage({ name }: { readonly name: string }) {
           <Line key={service.id} service={service} host={reach} />
         ))}
       </ul>
+      {services.length > 0 && <StatsCharts key={`usage/${name}`} stack={name} />}
       {services.length > 0 && <Releases key={name} stack={name} />}
       {networks.length > 0 && (
         <>

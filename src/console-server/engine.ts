@@ -7,6 +7,7 @@ import { changeRoutes } from "./change.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { creationRoutes } from "./create.ts";
 import { domainRoutes } from "./domains.ts";
+import { consoleStatsRoutes } from "./stats.ts";
 import { hostRoutes } from "./hosts.ts";
 import { joinRoutes } from "./join.ts";
 import { consoleMoveRoutes } from "./moves.ts";
@@ -73,6 +74,7 @@ export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions)
     ...consoleVolumeMoveRoutes(target),
     ...consoleSlotRoutes(target),
     ...domainRoutes(target),
+    ...consoleStatsRoutes(target),
     ...stackRemovalRoutes(target, clock),
     ...stackRoutes(target),
   ];

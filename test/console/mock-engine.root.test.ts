@@ -68,6 +68,7 @@ beforeEach(async () => {
     "GET /skein/v1/flows": { flows: [], periods: [] },
     "GET /skein/v1/events": [],
     "GET /skein/v1/usage": {},
+    "GET /skein/v1/stats": { since: 0, until: 1, periods: [], services: [], missing: [] },
     "GET /skein/v1/doctor": { findings: [], checks: [], notes: [] },
     "POST /skein/v1/events": {},
     "POST /skein/v1/services/db/plan": plan,

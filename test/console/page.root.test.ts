@@ -526,6 +526,14 @@ test("a Compose file is previewed before it is deployed; removing a published se
   await dialog.getByRole("button", { name: "Roll back", exact: true }).click();
   await page.getByText(/rollback to 1$/).waitFor();
   assert.doesNotMatch(await variables(), /WORD|FIX/);
+  await page.getByText(/^Dashed lines: release 1 at .*, release 3 at/).waitFor();
+  assert.equal(
+    await page
+      .getByRole("img", { name: /^CPU since/ })
+      .locator(".release")
+      .count(),
+    3,
+  );
 
   await page.getByRole("link", { name: /door/ }).first().click();
   await page.getByRole("button", { name: "Remove …" }).click();
@@ -644,6 +652,24 @@ test("resource usage is shown, and a standalone container's logs open by keyboar
   await tabTo(page, row.getByRole("link", { name: /Logs/ }));
   await page.keyboard.press("Enter");
   await page.getByText("found it").waitFor();
+});
+
+test("a service's charts span an hour or a week, draw nothing before its first task, and the Overview links to them", async () => {
+  await page.goto(at(changing, "/"));
+  await page.getByRole("list", { name: "Peak memory" }).getByRole("link", { name: "pets" }).click();
+  const memory = page.getByRole("img", { name: /^Memory since .*: at most [\d.]+ [KM]iB$/ });
+  const drawnFrom = async () =>
+    Number.parseFloat((await memory.locator("polyline").first().getAttribute("points")) ?? "");
+  assert.ok((await drawnFrom()) > 50, "the swarm is younger than half an hour");
+  const hourly = await memory.getAttribute("aria-label");
+  await page.getByRole("button", { name: "1 week" }).click();
+  await eventually(
+    "a week is shown",
+    async () => (await memory.getAttribute("aria-label")) !== hourly && (await drawnFrom()) > 95,
+  );
+  assert.equal(new URL(page.url()).search, "?since=168h");
+  await memory.hover({ position: { x: 20, y: 20 } });
+  await page.getByText(/^Memory no data \d{4}-/).waitFor();
 });
 
 /** The short form has each colour scheme and each width once. */
