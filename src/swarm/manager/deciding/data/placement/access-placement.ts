@@ -17,7 +17,7 @@ import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { type Placed, placeTasks } from "../../scheduler/place.ts";
 
 export const heldText = (volumes: string) =>
-  `waiting for a job with skein.volume.access=replace to restore ${volumes}, or for a release without --hold`;
+  `waiting for a restore job to fill ${volumes}, or for a release without --hold`;
 
 export function placeAccessJob(
   task: Task,
