@@ -5,6 +5,8 @@ import { valueAt } from "../../base/collections/object.ts";
 import { listReleases, loadStack, type RunningStack } from "../../base/stacks/running.ts";
 import type { DockerClients } from "../deploy/clients.ts";
 import { type ComposeFlags, type LoadedProject, loadProject } from "../deploy/compose.ts";
+import { readProjectRecord } from "../deploy/project-record.ts";
+import { repositoryProblem } from "../deploy/repository.ts";
 import { DeployFindings } from "../deploy/translate/findings.ts";
 import type { ComposeProject } from "../deploy/translate/project.ts";
 import { projectMembers, type ProjectMember } from "./members.ts";
@@ -66,6 +68,10 @@ export async function locateDeployed(
   // An empty name most likely comes from an unset shell variable, and Compose's default name could be another stack.
   if (flags.projectName === "") throw invalid("the project's name is empty");
   const read = await readProject(clients, flags, keys, readsRestarts);
+  if (read?.loaded.isNamedByDirectory) {
+    const problem = await repositoryProblem(read.loaded, await readProjectRecord(target, read.source.name));
+    if (problem) throw invalid(problem);
+  }
   const stack = await loadStack(target, read?.source.name ?? flags.projectName ?? "");
   return { target, stack, ...(read ?? { members: stackMembers(stack) }) };
 }

@@ -1,16 +1,16 @@
 /** Applies an accepted plan, and records it as a release. */
-import { execFile } from "node:child_process";
-import { promisify } from "node:util";
 import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import { isBuildTag } from "../../base/image-reference.ts";
 import type { DeployLock } from "../../base/stacks/deploy-lock.ts";
 import { replayPlan } from "../../base/stacks/replay.ts";
+import { listReleases } from "../../base/stacks/running.ts";
 import { stoppedText } from "../../swarm/status/names.ts";
 import { writeStderr, writeStdout } from "../output.ts";
 import { asText, changedServices, continuingJobs, type DeployPlan, planHasChanges, runsAtDeploy } from "./plan.ts";
 import { type PathPlan, withProjectPaths } from "./project-paths.ts";
 import type { ImageFlags } from "./pull-policy.ts";
+import { askGit } from "./repository.ts";
 import { reportStillStopped, resumeServices, stopServices } from "./resume.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import { deployedSpec } from "./translate/inputs.ts";
@@ -24,19 +24,15 @@ interface AcceptedDeploy {
   readonly paths: PathPlan;
 }
 
-/** Returns "" outside a Git repository. */
-const describeCommit = (cwd: string): Promise<string> =>
-  promisify(execFile)("git", ["describe", "--always", "--dirty", "--exclude=*"], { cwd }).then(
-    ({ stdout }) => stdout.trim(),
-    () => "",
-  );
-
 export async function applyDeploy(deploy: AcceptedDeploy): Promise<void> {
-  const { lock, stack, plan, paths } = deploy;
-  if (!planHasChanges(plan)) return await applyWithWritersStopped(deploy);
+  const { target, lock, stack, plan, paths } = deploy;
+  // A client that was killed after its last change has left that state out of the history.
+  const wasInterrupted = async () =>
+    (await listReleases(target, stack.project.name)).releases[0]?.result === "interrupted";
+  if (!planHasChanges(plan) && !(await wasInterrupted())) return await applyWithWritersStopped(deploy);
   const copyWriters = paths.writers.filter((name) => !plan.resumed?.includes(name)).map((name) => ({ name, jobs: [] }));
   const start = {
-    commit: await describeCommit(stack.directory),
+    commit: await askGit(stack.directory, "describe", "--always", "--dirty", "--exclude=*"),
     changed: changedServices(plan),
     awaited: plan.order,
     stopped: [...copyWriters, ...(plan.jobWriters ?? [])],
@@ -84,8 +80,9 @@ async function applyPlan({ target, lock, stack, plan }: AcceptedDeploy): Promise
       await call(target, { method: "POST", path: "/configs/create", body });
     }
     const warnings = await replayPlan(target, plan, { skipped: continuingJobs(plan), signal: lock.signal });
-    // The deploy starts the stopped services afterwards.
-    writeStderr(asText(warnings.filter((warning) => !planned.includes(warning) && !warning.endsWith(stoppedText))));
+    // The deploy starts the stopped services afterwards, and its plan shows which jobs run.
+    const isNoise = (warning: string) => warning.endsWith(stoppedText) || /^job \S+ was not run: /.test(warning);
+    writeStderr(asText(warnings.filter((warning) => !planned.includes(warning) && !isNoise(warning))));
   } catch (error) {
     const hint = "a part of the plan may have been applied; deploy again to complete it";
     throw new SkeinError("unavailable", messageOf(error), { hint });

@@ -18,6 +18,7 @@ export function deployCommand(): Command {
     )
     .option("--profile <name>", "a profile to enable; may be repeated", collectValues)
     .option("--env-file <path>", "a file of variables to use instead of .env; may be repeated", collectValues)
+    .option("--switch-env-file", "accept other values from another file of variables than the last release read")
     .option("--ignore <key>", "deploy without a key that would be refused; may be repeated", collectValues)
     .option("--node-directory <path>", "the project's directory on its node; later deploys remember it")
     .option("--copy <path>", "copy a mounted path to a node that has nothing there; may be repeated", collectValues)

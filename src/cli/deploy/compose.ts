@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { accessSync, constants, existsSync, readFileSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
-import { parse } from "yaml";
+import { parse, parseDocument } from "yaml";
 import { isObject, valueAt } from "../../base/collections/object.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { bool, list, str, struct } from "../../base/go-json.ts";
@@ -14,7 +14,7 @@ import { DeployFindings } from "./translate/findings.ts";
 import { withSiteSecrets } from "./translate/https.ts";
 import type { ClientFile } from "./translate/inputs.ts";
 import { type ComposeProject, decodeProject } from "./translate/project.ts";
-import { includedEnvFiles, type VariableSources } from "./variables.ts";
+import { fileOfVariable, includedEnvFiles, type VariableSources } from "./variables.ts";
 
 export interface ComposeFlags {
   readonly file?: readonly string[];
@@ -27,6 +27,8 @@ export interface ComposeFlags {
 export interface LoadedProject {
   readonly project: ComposeProject;
   readonly directory: string;
+  /** Whether neither a flag, a variable nor a file names the project. */
+  readonly isNamedByDirectory: boolean;
   /** The Compose files, and the files with their variables and labels. */
   readonly files: readonly string[];
   /** Whether `files` may be incomplete. Compose does not report what it reads for `include` and `extends`. */
@@ -188,6 +190,11 @@ export async function loadProject(
   return {
     project,
     directory,
+    isNamedByDirectory:
+      flags.projectName === undefined &&
+      !process.env.COMPOSE_PROJECT_NAME &&
+      !fileOfVariable({ envFiles, includedEnvFiles: [] }, "COMPOSE_PROJECT_NAME") &&
+      !texts.some((content) => content === undefined || parseDocument(content).get("name")),
     files: [...new Set(paths.map((file) => (file === "-" ? "standard input" : resolve(file))))],
     mayReadOthers:
       (!raw && /env_file|label_file/.test(texts.join("\n"))) || /\b(?:include|extends)["']?\s*:/.test(texts.join("\n")),

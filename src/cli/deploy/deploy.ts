@@ -23,7 +23,9 @@ import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { checkOverridePorts } from "./override-ports.ts";
 import { addressLine, asText, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
 import { chosenNodeDirectory, type PathFlags, type PathPlan, planProjectPaths } from "./project-paths.ts";
+import { addToProjectRecord } from "./project-record.ts";
 import { checkPullFlag, type ImageFlags } from "./pull-policy.ts";
+import { repositoryLabels, repositoryProblem } from "./repository.ts";
 import { resumeAfterJobs } from "./resume.ts";
 import { runStackCli } from "./stack-cli.ts";
 import { servicesToStart } from "./stopped.ts";
@@ -41,13 +43,14 @@ import {
 } from "./translate/inputs.ts";
 import { EXTENSION_KEY, renderStackFile } from "./translate/stack-file.ts";
 import { translateProject } from "./translate/translate.ts";
-import { checkVariables, recordVariables } from "./variables.ts";
+import { checkVariables, variableLabels } from "./variables.ts";
 import { readWrittenPaths } from "./written-paths.ts";
 
 export interface DeployFlags extends ComposeFlags, ImageFlags, PathFlags, WaitFlags {
   readonly ignore?: readonly string[];
   readonly prune?: boolean;
   readonly print?: boolean;
+  readonly switchEnvFile?: boolean;
   readonly yes?: boolean;
 }
 
@@ -91,12 +94,15 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
   // The stack is read first, so that any change that the survey might see makes the plan outdated.
   const running = await loadStack(target, name);
   const swarm = await surveySwarm(target, loaded.project, findings, loaded.directory);
+  const otherRepository = await repositoryProblem(loaded, swarm.record);
+  // The other findings would compare this project with the other one.
+  if (otherRepository) throw invalid(`nothing was deployed: ${otherRepository}`);
   const prunable = await prunableServices(session, swarm);
   const removed = flags.prune ? prunable : [];
   // A first translation without the images finds most problems before the slow steps.
   const outline = translate(session, swarm, new Map());
   findConflicts(outline, removed, flags.prune ? [] : prunable);
-  checkVariables(loaded, outline);
+  const switched = checkVariables(loaded, outline);
   await checkOverridePorts(loaded, outline);
   const paths = await planProjectPaths(target, outline, flags);
   // Unless the deploy ends here anyway, Compose keeps serving during the builds and pulls, which are slow and may fail.
@@ -109,8 +115,9 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
   findings.throwProblems();
 
   const { stack, plan } = await planWithNewDefaults({ ...session, paths }, draft, running, removed);
-  showPlan(session, plan, running);
   const hasChanges = planHasChanges(plan);
+  if (switched && hasChanges && !flags.switchEnvFile) throw invalid(`nothing was deployed: ${switched}`);
+  showPlan(session, plan, running);
   if (!hasChanges) writeStdout("Nothing needs to change.\n");
   if (flags.dryRun) return;
   if (hasChanges) {
@@ -123,7 +130,10 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
   });
   await images.setTags();
   await applyDeploy({ target, flags, lock, stack, plan, paths });
-  await recordVariables(target, loaded, stack);
+  await addToProjectRecord(target, stack, {
+    ...variableLabels(loaded, stack),
+    ...(await repositoryLabels(loaded.directory)),
+  });
 
   const services = plan.comparison.services.map((service) => service.name);
   const resumeWriters = () =>

@@ -1,10 +1,10 @@
 /**
- * Stores where a project's paths are. The record is a config outside the stack, so it outlasts `docker stack rm`. Its
+ * Stores where a project's paths are, and what it was deployed from. The record is a config outside the stack, so it outlasts `docker stack rm`. Its
  * fields are labels, because those can be updated atomically.
  */
 import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { dict, int, list, str, struct } from "../../base/go-json.ts";
-import { derivedName } from "./translate/draft.ts";
+import { derivedName, type StackDraft } from "./translate/draft.ts";
 import type { ProjectRecord } from "./translate/inputs.ts";
 
 const CONTENT = "The labels of this config tell skein deploy where a project's paths are on its node.\n";
@@ -67,4 +67,17 @@ export async function writeProjectRecord(
   const path = before ? `/configs/${body.Name}/update?version=${before.version}` : "/configs/create";
   await call(target, { method: "POST", path, body });
   return await readProjectRecord(target, project);
+}
+
+/** Call once the services have their specs. */
+export async function addToProjectRecord(
+  target: EngineAddress,
+  { project, services, swarm }: StackDraft,
+  labels: Readonly<Record<string, string>>,
+): Promise<void> {
+  if (Object.entries(labels).every(([label, value]) => swarm.record?.labels[label] === value)) return;
+  const before = await readProjectRecord(target, project.name);
+  const nodeId = services[0]?.homeNodeId ?? "";
+  const fields = before ?? { nodeId, directory: "", paths: new Map(), pendingRestarts: [] };
+  await writeProjectRecord(target, project.name, before, fields, labels);
 }

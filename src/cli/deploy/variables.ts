@@ -1,15 +1,13 @@
 /**
- * Refuses a deploy that has lost variables of the last release, as one without `.env` has. The project's record stores
- * which variables had a value and from which file, but never a value.
+ * Refuses a deploy that has lost variables of the last release, as one without `.env` has, or that takes them from another
+ * file. The project's record stores which variables had a value and from which file, but never a value.
  */
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { dirname, relative, resolve } from "node:path";
 import { parseDocument } from "yaml";
 import { isObject, parseJsonIfValid, valueAt } from "../../base/collections/object.ts";
-import type { EngineAddress } from "../../base/engine-client.ts";
 import { dict, list, str } from "../../base/go-json.ts";
 import { decodeText } from "../../base/text-encoding.ts";
-import { readProjectRecord, writeProjectRecord } from "./project-record.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import type { ComposeProject } from "./translate/project.ts";
 
@@ -81,10 +79,50 @@ export function includedEnvFiles(file: string, directory: string, seen = new Set
 }
 
 /** Returns the last of the project's files that gives the variable a value. */
-export const fileOfVariable = ({ envFiles, includedEnvFiles: included }: VariableSources, name: string) =>
-  [...included, ...envFiles].findLast((path) => definitionsIn(path).get(name));
+export const fileOfVariable = (
+  { envFiles, includedEnvFiles: included }: Pick<VariableSources, "envFiles" | "includedEnvFiles">,
+  name: string,
+) => [...included, ...envFiles].findLast((path) => definitionsIn(path).get(name));
 
-/** Returns the lines of a refusal, and the record for a deploy that goes ahead. */
+interface VariableFile {
+  readonly origin: string;
+  readonly definitions: ReadonlyMap<string, string>;
+}
+
+/** Describes the variables for which `files` differ from files of the last release that are still there. */
+function switchedFiles(
+  { project, directory }: Omit<VariableProject, "variableSources">,
+  files: readonly VariableFile[],
+  names: readonly string[],
+  { origins }: VariableRecord,
+): string | undefined {
+  const known = new Set(Object.values(origins));
+  const earlier = [...known]
+    .map((origin) => ({ origin, definitions: definitionsIn(resolve(directory, origin)) }))
+    .filter(({ definitions }) => definitions.size > 0);
+  const unread = earlier.filter(({ origin }) => !files.some((file) => file.origin === origin));
+  const valueIn = ({ definitions }: VariableFile, name: string) =>
+    (definitions.get(name) ?? "").trim().replace(/^(["'])(.*)\1$/s, "$2");
+  const changes = names.flatMap((name) => {
+    const now = files.findLast(({ definitions }) => definitions.has(name));
+    const before = name in origins ? earlier.find(({ origin }) => origin === origins[name]) : unread[0];
+    if (!now || !before || valueIn(before, name) === valueIn(now, name)) return [];
+    // A file that is still read has been replaced if a new one overrides it.
+    const isOverridden = !known.has(now.origin) && before.definitions.has(name);
+    return (name in origins ? unread.includes(before) || isOverridden : !known.has(now.origin))
+      ? { name, before: before.origin, now: now.origin }
+      : [];
+  });
+  if (changes.length === 0) return undefined;
+  const all = (field: keyof (typeof changes)[number]) => [...new Set(changes.map((it) => it[field]))].sort().join(", ");
+  return (
+    `the last release of ${project.name} read ${all("before")}, but this deploy takes other values for ${all("name")} ` +
+    `from ${all("now")}. For a second stack, set COMPOSE_PROJECT_NAME in that file. ` +
+    `To give ${project.name} these values, add --switch-env-file`
+  );
+}
+
+/** Returns the lines of a refusal, the refusal of another file, and the record for a deploy that goes ahead. */
 export function reviewVariables(
   { project, directory, variableSources: sources }: VariableProject,
   last: VariableRecord,
@@ -154,7 +192,11 @@ export function reviewVariables(
         ({ origin, definitions }) => [origin, [...definitions.keys()].filter((name) => definitions.get(name))] as const,
       ),
   ];
-  return { problems, record: { origins: Object.fromEntries(origins.sort()), envFiles: Object.fromEntries(envFiles) } };
+  return {
+    problems,
+    switched: switchedFiles({ project, directory }, files, [...uses.keys()], last),
+    record: { origins: Object.fromEntries(origins.sort()), envFiles: Object.fromEntries(envFiles) },
+  };
 }
 
 const refusal = (names: readonly string[], origin: string, remedy: string): string =>
@@ -168,22 +210,16 @@ function enabledPart(model: unknown, project: ComposeProject): unknown {
   return [sections, Object.keys(project.services).map((name) => valueAt(model, ["services", name]))];
 }
 
-export function checkVariables(loaded: VariableProject, { swarm, findings }: StackDraft): void {
-  const { problems } = reviewVariables(loaded, decodeVariableRecord(swarm.record?.labels));
+/** Returns the refusal of another file, which applies only if the deploy changes something. */
+export function checkVariables(loaded: VariableProject, { swarm, findings }: StackDraft): string | undefined {
+  const { problems, switched } = reviewVariables(loaded, decodeVariableRecord(swarm.record?.labels));
   for (const problem of problems) findings.fail("variables", problem);
+  return switched;
 }
 
-/** Call once the services have their specs. A project without variables needs no record. */
-export async function recordVariables(
-  target: EngineAddress,
-  loaded: VariableProject,
-  stack: StackDraft,
-): Promise<void> {
-  const last = decodeVariableRecord(stack.swarm.record?.labels);
+/** The labels for the project's record, unless it says the same already. A project without variables needs no record. */
+export function variableLabels(loaded: VariableProject, { swarm }: StackDraft): Record<string, string> {
+  const last = decodeVariableRecord(swarm.record?.labels);
   const labels = labelValues(reviewVariables(loaded, last).record);
-  if (JSON.stringify(labels) === JSON.stringify(labelValues(last))) return;
-  const before = await readProjectRecord(target, stack.project.name);
-  const nodeId = stack.services[0]?.homeNodeId ?? "";
-  const fields = before ?? { nodeId, directory: "", paths: new Map(), pendingRestarts: [] };
-  await writeProjectRecord(target, stack.project.name, before, fields, labels);
+  return JSON.stringify(labels) === JSON.stringify(labelValues(last)) ? {} : labels;
 }

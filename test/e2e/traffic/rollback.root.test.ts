@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
+import { callStack } from "../../../src/base/stacks/running.ts";
 import { LabProject } from "../../support/compose-project.ts";
 import { Load } from "../../support/load.ts";
 import { eventually } from "../../support/wait.ts";
@@ -79,7 +80,15 @@ test("after a rollback, only a request by name runs the withdrawn migration", as
     project.write({ ".env": `VERSION=${version}` });
     await project.deploy("--yes");
   }
-  await project.shell("skein rollback undone --yes");
+  // A client that is killed after its last change has begun a release, and saved nothing.
+  const target = { kind: "unix", path: lab.host("manager").socket } as const;
+  const request = (method: string, path: string, body?: object) => callStack(target, "undone", { method, path, body });
+  await request("POST", "lock", { id: "killed", user: "ci", action: "deploy", step: "take" });
+  await request("POST", "releases", { lock: "killed" });
+  await request("DELETE", "lock?id=killed");
+  await project.deploy("--yes");
+  assert.match(await project.shell("skein releases undone"), /\n4 .* ready\n3 .* interrupted, not restorable\n/);
+  await project.shell("skein rollback undone 1 --yes");
   const state = () => project.shell(`skein compose run --rm app sh -c 'echo $SERIES $VERSION $(cat /data/runs)'`);
   await project.shell("skein compose restart");
   assert.equal(await state(), "undone-web 1 1 2\n");

@@ -167,3 +167,49 @@ test("a file with the swarm's secrets is followed into the image", async () => {
     assert.deepEqual([...new Set(copies.map(({ source }) => source))].sort(), expected, `${Dockerfile}\n${ignored}`);
   }
 });
+
+test("other values from another file are refused while the last release's file is still there", async () => {
+  const environment = { A: "${DATABASE}", B: "${LEVEL:-info}" };
+  using project = new Project({
+    "compose.yaml": compose({ environment }),
+    ".env": "DATABASE=production",
+    "staging.env": "DATABASE=staging",
+    "same.env": "DATABASE='production'\nUNUSED=1",
+    "verbose.env": "DATABASE=production\nLEVEL=debug",
+  });
+  const switched = async (...names: string[]) => {
+    const { loaded } = await project.read(
+      names.length > 0 ? { envFile: names.map((name) => join(project.directory, name)) } : {},
+    );
+    return reviewVariables(loaded, project.record).switched ?? "";
+  };
+  await project.deploy();
+  const refusal = /read \.env, but .* DATABASE from staging\.env\. .*COMPOSE_PROJECT_NAME.*--switch-env-file$/;
+  assert.match(await switched("staging.env"), refusal);
+  assert.match(await switched(".env", "staging.env"), refusal);
+  assert.match(await switched("verbose.env"), /for LEVEL from/);
+  assert.equal(await switched("same.env"), "");
+  project.write({ ".env": "DATABASE=edited\nLEVEL=debug" });
+  assert.equal(await switched(), "");
+
+  await project.deploy({ envFile: [join(project.directory, "staging.env")] });
+  assert.match(await switched(), /read staging\.env, but .* DATABASE, LEVEL from \.env/);
+  project.remove("staging.env");
+  assert.equal(await switched(), "");
+  project.record = { origins: { DATABASE: "" }, envFiles: {} };
+  assert.equal(await switched(), "", "the last release had its variables from the environment");
+});
+
+test("a project is named after its directory only if nothing else names it", async () => {
+  using project = new Project({ "compose.yaml": compose({}), "named.env": "COMPOSE_PROJECT_NAME=shop" });
+  const isNamedByDirectory = async (flags: ComposeFlags = {}) => {
+    using clients = new DockerClients({ kind: "unix", path: "/none" });
+    const given = { projectDirectory: project.directory, ...flags };
+    return (await loadProject(clients, given, new DeployFindings())).isNamedByDirectory;
+  };
+  assert.equal(await isNamedByDirectory(), true);
+  assert.equal(await isNamedByDirectory({ projectName: "shop" }), false);
+  assert.equal(await isNamedByDirectory({ envFile: [join(project.directory, "named.env")] }), false);
+  project.write({ "compose.yaml": compose({}, { name: "shop" }) });
+  assert.equal(await isNamedByDirectory(), false);
+});
