@@ -7,6 +7,7 @@ import {
   type ReleaseSummary,
   type RollbackPlan,
   releaseResultText,
+  undecidedText,
 } from "../../src/base/stacks/types.ts";
 import type { PlanView } from "../../src/diagnostics/inspect/types.ts";
 import { apiRequest, useApi } from "../api.ts";
@@ -100,6 +101,13 @@ function Rollback({ stack, release, close }: RollbackProps) {
   }, [stack, choice]);
   const { services = [], started = [], cancelled = [], undecided = [] } = plan ?? {};
   const changed = [...services.map(({ name }) => name), ...started];
+  const restorable = undecided.flatMap(({ name, obstacle }) => (obstacle ? [] : name));
+  const decide = (taken: readonly string[]) =>
+    setChoice({
+      release,
+      services: taken.length > 0 ? [...new Set([...changed, ...taken])] : choice.services,
+      excluded: [...choice.excluded, ...undecided.flatMap(({ name }) => (taken.includes(name) ? [] : name))],
+    });
   const words = [...choice.services, ...choice.excluded.flatMap((name) => ["--exclude", name])];
   return (
     <Action
@@ -113,24 +121,31 @@ function Rollback({ stack, release, close }: RollbackProps) {
       command={`skein rollback ${[stack, String(release), ...words].map(shellWord).join(" ")}`}
     >
       <Failure text={error} />
-      {undecided.map(({ name, changes }) => (
-        <p key={name} class="bad">
-          {name} has data, and would get {list(changes)}. That may not fit the data.
+      {undecided.map((service) => (
+        <p key={service.name} class="bad">
+          {undecidedText(service)}
         </p>
       ))}
       {undecided.length > 0 && (
         <div class="buttons">
-          <button type="button" onClick={() => setChoice({ ...choice, excluded: undecided.map(({ name }) => name) })}>
+          <button type="button" onClick={() => decide([])}>
             Leave as it is
           </button>
-          <button
-            type="button"
-            onClick={() =>
-              setChoice({ ...choice, services: [...new Set([...changed, ...undecided.map(({ name }) => name)])] })
-            }
-          >
-            Take back too
-          </button>
+          {restorable.length > 0 && (
+            <button type="button" onClick={() => decide(restorable)}>
+              Take back too
+            </button>
+          )}
+          {undecided.length > 1 &&
+            undecided.map(({ name }) => (
+              <button
+                key={name}
+                type="button"
+                onClick={() => setChoice({ ...choice, excluded: [...choice.excluded, name] })}
+              >
+                Leave only {name}
+              </button>
+            ))}
         </div>
       )}
       {plan && <RollbackEffects plan={plan} />}

@@ -4,9 +4,8 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { decodeLock, lockRecordName, retainedSpecs, storedReleases } from "../../src/swarm/releases/records.ts";
 
-const stored: Record<string, string> = JSON.parse(
-  readFileSync(new URL("fixtures/releases-1.json", import.meta.url), "utf8"),
-);
+const read = (name: string) => JSON.parse(readFileSync(new URL(`fixtures/${name}.json`, import.meta.url), "utf8"));
+const stored: Record<string, string> = { ...read("releases-1"), ...read("releases-2") };
 const source = {
   internalSecrets: (prefix: string) =>
     Object.entries(stored)
@@ -46,4 +45,8 @@ test("a stored lock opens whole", () => {
     sinceMs: 1,
     renewedMs: 2,
   });
+});
+
+test("a stored rollback keeps what it has excluded", () => {
+  assert.partialDeepStrictEqual(storedReleases(source, "blog"), [{ restores: { number: 9 }, excluded: ["blog_db"] }]);
 });

@@ -521,10 +521,16 @@ test("a Compose file is previewed before it is deployed; removing a published se
   await dialog.getByText("Not set, and therefore empty: UNSET.").waitFor();
   await dialog.getByRole("button", { name: "Apply anyway" }).click();
 
+  const added = ["--detach", "--replicas=0", "--label=com.docker.stack.namespace=shop", "--name=shop_added"];
+  await lab.ok("manager", "service", "create", ...added, "skein/hello");
   await page.getByRole("button", { name: "Roll back to 1 …" }).click();
+  await dialog.getByText("shop_added cannot go back, because it is not part of release 1.").waitFor();
+  await dialog.getByRole("button", { name: "Leave as it is" }).click();
+  await dialog.getByText("shop_added stays: it is excluded.").waitFor();
   await dialog.getByRole("heading", { name: "shop_door" }).waitFor();
   await dialog.getByRole("button", { name: "Roll back", exact: true }).click();
-  await page.getByText(/rollback to 1$/).waitFor();
+  await page.getByText(/rollback to 1 without shop_added$/).waitFor();
+  await lab.ok("manager", "service", "rm", "shop_added");
   assert.doesNotMatch(await variables(), /WORD|FIX/);
   await page.getByText(/^Dashed lines: release 1 at .*, release 3 at/).waitFor();
   assert.equal(

@@ -72,7 +72,10 @@ function initialRelease(control: ControlApi, stack: string, now: number): Releas
   };
 }
 
-type ReleaseStart = Pick<ReleaseRecord, "lock" | "commit" | "changed" | "awaited" | "stopped" | "restores">;
+type ReleaseStart = Pick<
+  ReleaseRecord,
+  "lock" | "commit" | "changed" | "awaited" | "stopped" | "restores" | "excluded"
+>;
 
 /** Settles the previous release, and stores the next one before its first change. */
 export async function beginRelease(control: ControlApi, stack: string, start: ReleaseStart, now: number) {
@@ -105,6 +108,7 @@ export const releaseSummary = (release: ReleaseRecord, releases: readonly Releas
   changed: release.changed,
   result: release.result ?? "deploying",
   ...(release.restores && { restores: release.restores.number }),
+  ...(release.excluded?.length && { excluded: release.excluded }),
   isRolledBack: wasRolledBack(release, releases),
   isRestorable: release.services !== undefined,
   images: [...new Set(restorableSpecs(release).flatMap(({ task }) => containerOf(task)?.image ?? []))],

@@ -49,7 +49,7 @@ async function missingImages(api: SwarmApi, control: ControlApi, updates: Rollba
     const container = containerOf(spec.task);
     if (!container || imageIdentity(container) === imageIdentity(containerOf(service.spec?.task))) return [];
     if ((await api.hasImage?.(control, container)) !== false) return [];
-    return `service ${nameOf(service)}: the image ${container.image} is gone: no reachable node or registry has it`;
+    return `service ${nameOf(service)}: the image ${container.image} is gone: no reachable node or registry has it; name another release, or exclude the service`;
   });
   return (await Promise.all(checks)).flat();
 }
@@ -61,7 +61,7 @@ async function planRollback(api: SwarmApi, stack: string, choice: RollbackChoice
   const later = releases.filter(({ number }) => number > target.number);
   const verdicts = servicesOfStack(control, stack).length > 0 ? listVerdicts(control, stack, nowOf(api)).services : [];
   const failed = verdicts.flatMap(({ name, state }) => (state === "failed" ? name : []));
-  const { updates, problems, unrestored, ...effects } = rollbackSteps(control, stack, target, later, choice, failed);
+  const { updates, problems, isPartial, ...effects } = rollbackSteps(control, stack, target, later, choice, failed);
   const latest = releases.at(-1);
   const isRepeated = latest?.restores?.number === target.number && latest.result === "failed";
   if (isRepeated && failed.length > 0 && updates.length + effects.started.length + effects.undecided.length === 0)
@@ -88,7 +88,7 @@ async function planRollback(api: SwarmApi, stack: string, choice: RollbackChoice
   const shown = services.map(({ before, after }) => [before, after]);
   const fingerprint = fingerprintOf([target.number, shown, effects.started, effects.cancelled, effects.undecided]);
   const plan: RollbackPlan<PlanView> = { ...effects, target: releaseSummary(target, releases), services, fingerprint };
-  return { plan, updates: ordered, unrestored };
+  return { plan, updates: ordered, isPartial };
 }
 
 export function stackRollbackRoutes(api: SwarmApi): ApiRoute[] {
@@ -106,7 +106,7 @@ export function stackRollbackRoutes(api: SwarmApi): ApiRoute[] {
       const { lock, fingerprint, ...choice } = await request.json(
         struct({ ...choiceFields, lock: str, fingerprint: str }),
       );
-      const { plan, updates, unrestored } = await planRollback(api, stack, choice);
+      const { plan, updates, isPartial } = await planRollback(api, stack, choice);
       if (plan.fingerprint !== fingerprint) throw conflict(`the stack ${stack} has changed since the plan was made`);
       if (plan.undecided.length > 0)
         throw invalid(`name or exclude ${plan.undecided.map(({ name }) => name).join(" and ")}`);
@@ -115,11 +115,11 @@ export function stackRollbackRoutes(api: SwarmApi): ApiRoute[] {
       if (changed.length === 0) throw invalid("nothing needs to change");
 
       const { number, commit } = plan.target;
-      const isPartial = choice.services.length > 0 && plan.kept.some(({ isLeftOut }) => isLeftOut);
-      const awaited = [...new Set([...restored, ...unrestored])].filter(
+      const excluded = plan.kept.flatMap(({ name, isLeftOut }) => (isLeftOut ? name : []));
+      const awaited = [...restored].filter(
         (name) => plan.started.includes(name) || !findService(control, name).stopped,
       );
-      const start = { lock, commit, changed, awaited, stopped: [], restores: { number, isPartial } };
+      const start = { lock, commit, changed, awaited, stopped: [], restores: { number, isPartial }, excluded };
       const release = await beginRelease(control, stack, start, nowOf(api));
       try {
         for (const job of plan.cancelled.map((name) => findService(control, name)))

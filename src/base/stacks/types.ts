@@ -11,6 +11,8 @@ export interface PlannedService<Plan = unknown> {
   readonly plan?: Plan;
   /** The managers' warnings about its data. */
   readonly warnings: readonly string[];
+  /** The image that its name will stand for, if that changes: an ID with its manager, or a digest. */
+  readonly newImage?: string;
   /** Why its replicas after the first would wait. */
   readonly scalingWait?: string;
 }
@@ -75,14 +77,21 @@ export interface ReleaseSummary {
   readonly result: "deploying" | "ready" | "failed" | "interrupted";
   /** For a rollback, the number of its target. */
   readonly restores?: number;
+  /** For a rollback, the services that differed from its target, and stayed by the user's choice. */
+  readonly excluded?: readonly string[];
   readonly isRolledBack: boolean;
   readonly isRestorable: boolean;
   /** The images that a rollback to it may need. */
   readonly images: readonly string[];
 }
 
-export const releaseResultText = ({ result, restores, isRolledBack }: ReleaseSummary): string =>
-  [result, restores !== undefined && `rollback to ${restores}`, isRolledBack && "rolled back"]
+export const releaseResultText = ({ result, restores, excluded = [], isRolledBack }: ReleaseSummary): string =>
+  [
+    result,
+    restores !== undefined &&
+      `rollback to ${restores}${excluded.length > 0 ? ` without ${excluded.join(" and ")}` : ""}`,
+    isRolledBack && "rolled back",
+  ]
     .filter(Boolean)
     .join(", ");
 
@@ -102,11 +111,29 @@ export interface RollbackChoice {
   readonly excluded: readonly string[];
 }
 
+/** A service that differs from the release, and that the user must name or exclude. */
+export interface UndecidedService {
+  readonly name: string;
+  /** What it would get. */
+  readonly changes: readonly string[];
+  /** Set for a job. Otherwise the service has data, or an `obstacle`. */
+  readonly isJob?: boolean;
+  /** Why it cannot go back, so that it can only be excluded. */
+  readonly obstacle?: string;
+}
+
+export function undecidedText({ name, changes, isJob, obstacle }: UndecidedService): string {
+  if (obstacle) return `${name} cannot go back, because ${obstacle}.`;
+  const gets = `would get ${changes.join(" and ")}`;
+  return isJob
+    ? `The job ${name} has changed too, and ${gets}.`
+    : `${name} has data, and ${gets}. That may not fit the data, as after an upgrade of a database.`;
+}
+
 export interface RollbackEffects {
   /** `isLeftOut` marks a service that differs from the release, and stays by the user's choice. */
   readonly kept: readonly { readonly name: string; readonly reason: string; readonly isLeftOut?: boolean }[];
-  /** The pinned services that the user must name or exclude, and what they would get. */
-  readonly undecided: readonly { readonly name: string; readonly changes: readonly string[] }[];
+  readonly undecided: readonly UndecidedService[];
   /** The services that a deploy has left stopped. */
   readonly started: readonly string[];
   /** The jobs whose runs belong to a later release, and still wait or retry. */

@@ -4,7 +4,7 @@ import { invalid } from "../../base/errors.ts";
 import { domainsOf } from "../../base/net/https-labels.ts";
 import { shellWord } from "../../base/quoting.ts";
 import { loadStack, previewRollback, type RunningStack } from "../../base/stacks/running.ts";
-import { type RollbackChoice, type RollbackPlan, releaseResultText } from "../../base/stacks/types.ts";
+import { type RollbackChoice, type RollbackPlan, releaseResultText, undecidedText } from "../../base/stacks/types.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import { printDomains } from "../deploy/domains.ts";
 import { deployedSpec } from "../deploy/translate/inputs.ts";
@@ -49,13 +49,22 @@ function refuseUndecided(
   const command = (words: readonly string[]) =>
     ["skein rollback", stack, target.number, ...words.map(shellWord)].join(" ");
   const names = undecided.map(({ name }) => name);
-  const all = new Set([...services.map(({ name }) => name), ...started, ...names]);
+  const restorable = undecided.flatMap(({ name, obstacle }) => (obstacle ? [] : name));
+  const all = new Set([...services.map(({ name }) => name), ...started, ...restorable]);
+  const excluding = (others: readonly string[]) =>
+    [...choice.excluded, ...others].flatMap((name) => ["--exclude", name]);
+  const fixed = names.filter((name) => !restorable.includes(name));
   throw invalid(
     [
-      ...undecided.map(({ name, changes }) => `${name} has data, and would get ${changes.join(" and ")}`),
-      "That may not fit the data, as after an upgrade of a database. Nothing was changed.",
-      `To leave it as it is: ${command([...choice.excluded, ...names].flatMap((name) => ["--exclude", name]))}`,
-      `To take it back too: ${command([...all])}`,
+      ...undecided.map(undecidedText),
+      "Nothing was changed.",
+      `To leave ${names.length > 1 ? "them as they are" : "it as it is"}: ${command([...choice.services, ...excluding(names)])}`,
+      ...(restorable.length > 0
+        ? [
+            `To take ${names.length > 1 ? restorable.join(" and ") : "it"} back too: ${command([...all, ...excluding(fixed)])}`,
+          ]
+        : []),
+      ...(fixed.length > 0 ? [`To remove what cannot go back, first run: docker service rm ${fixed.join(" ")}`] : []),
     ].join("\n"),
   );
 }

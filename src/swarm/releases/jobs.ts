@@ -28,7 +28,7 @@ export function jobNames(
   return new Set(services.filter((it) => isJob(it) || (awaited.has(nameOf(it)) && runsOnce(it))).map(nameOf));
 }
 
-/** After a rollback, the jobs still have the specs of the deploy that it has undone. Only scheduled ones may run unasked. */
+/** After a rollback, the jobs without a schedule still have the specs of the deploy that it has undone. */
 export function withdrawnJobs(control: ControlApi, stack: string, releases: readonly ReleaseRecord[]): string[] {
   if (!releases.at(-1)?.restores) return [];
   const services = servicesOfStack(control, stack);

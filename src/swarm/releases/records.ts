@@ -8,6 +8,7 @@ import * as z from "zod";
 import { type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { memoize } from "../../base/collections/memo.ts";
 import { isJob } from "../manager/common/tasks.ts";
+import { scheduleOf } from "../manager/deciding/jobs/record.ts";
 import type { InternalSecret } from "../store/internal-secrets.ts";
 
 const RELEASE_PREFIX = "releases/";
@@ -34,6 +35,8 @@ const releaseRecord = z.looseObject({
   stopped: z.array(z.object({ name: z.string(), jobs: z.array(z.string()) })),
   /** Set for a rollback. It is partial if it named its services. */
   restores: z.object({ number: z.number(), isPartial: z.boolean() }).optional(),
+  /** The services that a rollback has left on a later release by the user's choice. */
+  excluded: z.array(z.string()).optional(),
   result: z.enum(["ready", "failed", "interrupted"]).optional(),
   /** All of the stack's services after the changes. Absent before that, and once the release is too old. */
   services: z.array(savedService).optional(),
@@ -78,9 +81,9 @@ export const storedReleases = (source: ReleaseSource, stack: string): ReleaseRec
     .map(({ data }) => decodeRelease(data))
     .sort((first, second) => first.number - second.number);
 
-/** The specs that a rollback may restore. It never restores a job's. */
+/** The specs that a rollback may restore. Of the jobs, it restores only those that no update runs. */
 export const restorableSpecs = (release: ReleaseRecord): ServiceSpec[] =>
-  (release.services ?? []).map(savedSpec).filter((spec) => !isJob({ spec }));
+  (release.services ?? []).map(savedSpec).filter((spec) => !isJob({ spec }) || scheduleOf(spec));
 
 /** The specs of all stacks' releases, whose secrets, configs and images must survive pruning. */
 export const retainedSpecs = (source: ReleaseSource): ServiceSpec[] =>

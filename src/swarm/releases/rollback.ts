@@ -4,7 +4,7 @@ import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { notFound } from "../../base/errors.ts";
 import { isBuildTag, parseReference, repositoryOf } from "../../base/image-reference.ts";
 import { labelValue } from "../../base/labels/values.ts";
-import type { RollbackChoice, RollbackEffects } from "../../base/stacks/types.ts";
+import type { RollbackChoice, RollbackEffects, UndecidedService } from "../../base/stacks/types.ts";
 import { hasNoReplicas, scheduleOf } from "../manager/deciding/jobs/record.ts";
 import { listJobs } from "../manager/deciding/jobs/status.ts";
 import { isUpdateWaiting } from "../manager/deciding/orchestrator/updates/update-status.ts";
@@ -34,8 +34,8 @@ export interface RollbackSteps extends RollbackEffects {
     readonly spec: ServiceSpec;
     readonly warnings: readonly string[];
   }[];
-  /** Pinned services that keep other settings than the release's. The rollback has not succeeded unless they work. */
-  readonly unrestored: readonly string[];
+  /** Whether the user has named services, and another one that could go back is neither named nor excluded. */
+  readonly isPartial: boolean;
   /** Why the rollback cannot be applied. */
   readonly problems: readonly string[];
 }
@@ -143,48 +143,57 @@ export function rollbackSteps(
 
   const restored: { service: Service; present: ServiceSpec; spec: ServiceSpec }[] = [];
   const cancelled: string[] = [];
-  const unrestored: string[] = [];
   const kept: RollbackSteps["kept"][number][] = [];
-  const undecided: RollbackSteps["undecided"][number][] = [];
+  const undecided: UndecidedService[] = [];
   const problems: string[] = [];
-  for (const service of services) {
+  let isPartial = false;
+  /** Whether a cron job's image is that of a service that goes back. Each build has a tag of its own. */
+  const followsRestored = (present: ServiceSpec) =>
+    typeof scheduleOf(present) === "object" &&
+    restored.some((other) => !isJob(other.service) && repositoryIn(other.present) === repositoryIn(present));
+  // The jobs come last, because they follow the services.
+  for (const service of services.toSorted((first, second) => Number(isJob(first)) - Number(isJob(second)))) {
     const name = nameOf(service);
     const present = service.spec;
     const entry = saved.get(name);
+    const isScheduled = scheduleOf(present) !== undefined;
     const keep = (reason: string, isRefusal = true) => {
       if (isRefusal && named.includes(name)) problems.push(`${name} cannot be rolled back: ${reason}`);
       else kept.push({ name, reason });
     };
-    if (jobs.has(name) && !excluded.includes(name) && isWithdrawn(service)) cancelled.push(name);
-    else if (runs.get(name)?.state === "running") keep(`it is running; skein job stop ${name} ends it`);
-    else if (jobs.has(name)) keep("a rollback leaves jobs alone");
-    else if (!entry || !present) keep(`it is not part of release ${target.number}`);
-    else if (savedSpec(entry).mode.case !== present.mode.case) keep("its mode has changed");
+    const leaveOut = () =>
+      kept.push({ name, reason: excluded.includes(name) ? "it is excluded" : "it is not named", isLeftOut: true });
+    const cannotGoBack = (obstacle: string) => {
+      if (named.includes(name) || service.stopped) keep(obstacle);
+      else if (isChosen(name)) undecided.push({ name, changes: [], obstacle });
+      else leaveOut();
+    };
+    if (jobs.has(name) && !isScheduled) {
+      if (!excluded.includes(name) && isWithdrawn(service)) cancelled.push(name);
+      else if (runs.get(name)?.state === "running") keep(`it is running; skein job stop ${name} ends it`);
+      else keep("a rollback leaves migrations and other jobs without a schedule alone");
+    } else if (!entry || !present) cannotGoBack(`it is not part of release ${target.number}`);
+    else if (savedSpec(entry).mode.case !== present.mode.case) cannotGoBack("its mode has changed");
+    else if (isScheduled && !scheduleOf(savedSpec(entry)))
+      cannotGoBack(`it had no schedule in release ${target.number}`);
     else {
       const old = releaseSpec(entry);
       const spec = withoutWaitsFor(restoredSpec(service, present, old), new Set([...jobs, ...missing]));
       const mounts = returningData(present, old);
       const isApplication = () =>
         isApplicationImage(old, savedSpecs, stateful) && isApplicationImage(present, presentSpecs, stateful);
+      const goesBackUnasked = () =>
+        mounts.length === 0 && (isScheduled ? followsRestored(present) : !stateful.has(name) || isApplication());
       if (isSameServiceSpec(spec, isHeld(service) ? present : withoutWaitsFor(present, jobs)))
         keep(haveSameMounts(old, present) ? UNCHANGED : "only its mounts differ, and a rollback keeps them", false);
-      else if (!isChosen(name))
-        kept.push({ name, reason: excluded.includes(name) ? "it is excluded" : "it is not named", isLeftOut: true });
-      else if (named.includes(name) || (mounts.length === 0 && (!stateful.has(name) || isApplication())))
-        restored.push({ service, present, spec });
+      else if (!isChosen(name)) {
+        leaveOut();
+        isPartial ||= named.length > 0 && !excluded.includes(name);
+      } else if (named.includes(name) || goesBackUnasked()) restored.push({ service, present, spec });
       else {
-        const changes = [
-          ...riskyChanges(present, spec),
-          ...mounts.map(({ source, target }) => `${source} at ${target}`),
-        ];
-        if (changes.length > 0) undecided.push({ name, changes });
-        else if (failed.includes(name))
-          undecided.push({ name, changes: ["its earlier settings, as the present ones fail"] });
-        else {
-          const command = `skein rollback ${stack} ${target.number} ${name}`;
-          keep(`it has data, and its image is not the application's; ${command} restores its settings`);
-          unrestored.push(name);
-        }
+        const risks = [...riskyChanges(present, spec), ...mounts.map(({ source, target }) => `${source} at ${target}`)];
+        const settings = `its earlier settings${failed.includes(name) ? ", as the present ones fail" : ""}`;
+        undecided.push({ name, changes: risks.length > 0 ? risks : [settings], ...(isScheduled && { isJob: true }) });
       }
     }
   }
@@ -223,7 +232,7 @@ export function rollbackSteps(
     problems: [...new Set(problems)],
     started,
     cancelled,
-    unrestored,
+    isPartial,
     missing,
     contents: [...new Map(contents.map(({ id, kind, name }) => [id, { kind, name }])).values()],
     jobsSince: services.flatMap((service) => {
