@@ -1,6 +1,7 @@
 /**
  * The routes of `docker service` (/services). Responses to a create or an update include warnings about its effects.
  */
+import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpec_PullOptionsSchema } from "#proto/docker/swarmkit/specs_pb.js";
@@ -9,7 +10,9 @@ import { forbidden, invalid } from "../../base/errors.ts";
 import { randomName } from "../../engine/containers/config/names.ts";
 import { inheritCredentials } from "../../engine/swarm/images/credentials.ts";
 import type { Filters } from "../../engine/types.ts";
-import { updateWithPasswordFirst } from "../../swarm/https/password-first.ts";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
+import { scheduleOf } from "../../swarm/manager/deciding/jobs/record.ts";
+import { emptyPasswordRefusal, updateWithPasswordFirst } from "../../swarm/https/password-first.ts";
 import { httpsWarnings } from "../../swarm/https/warnings.ts";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { contentChanges } from "../../swarm/manager/serving/control/versions.ts";
@@ -109,6 +112,13 @@ function pinWarnings(request: ApiRequest, image: string): string[] {
   ];
 }
 
+/** Every deploy of a stack updates its scheduled jobs. Only an update that forces or scales one suggests a wish to run it. */
+const isRedeployedSchedule = (before: Service["spec"], after: Service["spec"]): boolean =>
+  [before, after].every((spec) => scheduleOf(spec) !== undefined) &&
+  before?.task?.forceUpdate === after?.task?.forceUpdate &&
+  isDeepStrictEqual(before?.mode, after?.mode) &&
+  before?.annotations?.labels[STACK_LABEL] !== undefined;
+
 function hasSwapWithoutLimit(spec: Service["spec"]): boolean {
   const resources = spec?.task?.resources;
   return resources?.swapBytes !== undefined && !resources.limits?.memoryBytes;
@@ -138,6 +148,8 @@ export async function resolveSpec(
   const runtime = spec.task?.runtime;
   if (runtime?.case !== "container") throw invalid("service does not use container tasks");
   const service = updated === undefined ? undefined : findService(control, updated);
+  const opening = emptyPasswordRefusal(body.Labels, service, control);
+  if (opening) throw invalid(opening);
   // An earlier release accepted such a spec, and its service must remain open to scaling and updates.
   if (hasSwapWithoutLimit(spec) && !hasSwapWithoutLimit(service?.spec))
     throw invalid("memory swap provided, but no memory-limit was set");
@@ -207,7 +219,9 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...[liftedPolicy(service.spec, rollback === "previous" ? service.previousSpec : spec) ?? []].flat(),
         ...(rollback === "previous" ? skippedVersionWarnings(service) : []),
         ...scheduleWarnings(rollback === "previous" ? service.previousSpec : spec),
-        ...noRunWarnings(service.spec, rollback === "previous" ? service.previousSpec : spec),
+        ...(isRedeployedSchedule(service.spec, spec) && rollback !== "previous"
+          ? []
+          : noRunWarnings(service.spec, rollback === "previous" ? service.previousSpec : spec)),
       ];
       if (service.stopped) warnings.push(`${nameOf(service)} gets no running task, because ${stoppedText}`);
       const before = { service, pins: control.pins() };

@@ -204,7 +204,7 @@ export const labelTable = {
     scopes: ["service"],
     value: "secret",
     change: "at once",
-    help: "The secret with the users of the service's domains, in the format of htpasswd.",
+    help: "The secret with the users of the service's domains, in the format of htpasswd. An empty value means none, but is refused for a site that has a password.",
     page: "https.md",
     meanings: { "*": "Its domains admit only the users in the secret {value}." },
   },

@@ -41,6 +41,32 @@ export function* secretConflicts(label: SecretLabel, own: Labels, other: Labels,
   }
 }
 
+/**
+ * An empty password label means none, but it may also come from a variable that was forgotten. So it opens no site.
+ * `running` has the labels of the swarm's services, `stored` this one's, and `siblings` those that are written with it.
+ */
+export function emptyPasswordProblem(
+  labels: Labels,
+  stored: Labels | undefined,
+  running: readonly Labels[],
+  siblings: readonly Labels[],
+): string | undefined {
+  if (labels[PASSWORD_LABEL] !== "") return undefined;
+  const protects = (other: Labels, domain: string) =>
+    claimsOf(other).some((claim) => claim.domain === domain && secretOfClaim(other, PASSWORD_LABEL, claim));
+  const opened = claimsOf(labels).find(
+    ({ domain, redirect }) =>
+      !redirect &&
+      (stored?.[PASSWORD_LABEL] || running.some((other) => protects(other, domain))) &&
+      !siblings.some((other) => protects(other, domain)),
+  );
+  return (
+    opened &&
+    `label ${PASSWORD_LABEL} is empty, which would open ${opened.domain} to everyone. ` +
+      "Name the secret again, or delete the label to open the site"
+  );
+}
+
 /** The problems of one service's labels. `siblings` are the labels of the other services in its stack. */
 export function* claimProblems(labels: Labels, siblings: readonly Labels[]): Generator<string> {
   const claims = claimsOf(labels);

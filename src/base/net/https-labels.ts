@@ -8,6 +8,8 @@ export const CERTIFICATE_LABEL = "skein.https.certificate";
 export const PASSWORD_LABEL = "skein.https.password";
 export const REDIRECTS_LABEL = "skein.https.redirects";
 export const PROXY_NETWORK_LABEL = "skein.https.network";
+/** Not a label of services: the managers add it to a task that they send to a node (`swarm/specs/earlier-ports.ts`). */
+export const EARLIER_PORTS_LABEL = "skein.https.earlier-ports";
 
 /** The labels that name a secret. Each applies to the service's domains with all of their paths. */
 export const secretLabels = [CERTIFICATE_LABEL, PASSWORD_LABEL] as const;
@@ -15,6 +17,12 @@ export type SecretLabel = (typeof secretLabels)[number];
 
 const MAX_DOMAINS = 100;
 const MAX_PATH_LENGTH = 200;
+
+/** An empty password label means no password. No stored service has one. */
+export function withoutEmptyPassword(labels: Labels): Record<string, string> {
+  const { [PASSWORD_LABEL]: password, ...others } = labels;
+  return password === "" ? others : { ...labels };
+}
 
 /** Whether a network is the one on which the proxy reaches the services. */
 export const isProxyNetwork = (labels: Labels = {}): boolean => labels[PROXY_NETWORK_LABEL] === "true";

@@ -1,5 +1,5 @@
 /** Parses the `skein.policy.*` labels of services and networks. docs/policy.md describes them. */
-import { domainLabels, HTTPS_PROXY, isProxyNetwork } from "../net/https-labels.ts";
+import { domainLabels, EARLIER_PORTS_LABEL, HTTPS_PROXY, isProxyNetwork } from "../net/https-labels.ts";
 import { type PolicyDestination, parseDestination } from "./destinations.ts";
 import { callersOf } from "./identity.ts";
 import { type Labels, syntaxOf } from "../labels/values.ts";
@@ -115,7 +115,10 @@ export function parsePolicy(labels: Labels, stack: string): Policy {
     else if (direction === "to") to.push(parseRule(label, value, "to", parseDestination));
     else for (const rules of [from, to]) rules.push(invalidRule(label, `invalid label ${label}`));
   }
-  const proxied = domainLabels(labels).map(({ label, port }) => ({
+  const earlier = (labels[EARLIER_PORTS_LABEL]?.split(",").map(Number) ?? [])
+    .filter((port) => Number.isInteger(port) && port > 0 && port <= 65_535)
+    .map((port) => ({ label: EARLIER_PORTS_LABEL, port }));
+  const proxied = [...domainLabels(labels), ...earlier].map(({ label, port }) => ({
     label,
     ports: { protocol: "tcp", first: port, last: port } as const,
     peers: [`/${HTTPS_PROXY}`],

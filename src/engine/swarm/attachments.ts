@@ -3,7 +3,7 @@ import type { NetworkAttachment, Task } from "#proto/docker/swarmkit/objects_pb.
 import { type PortConfig, PortConfig_Protocol, PortConfig_PublishMode } from "#proto/docker/swarmkit/types_pb.js";
 import { formatIp, lastOf, parseCidr } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
-import { isProxyNetwork } from "../../base/net/https-labels.ts";
+import { EARLIER_PORTS_LABEL, isProxyNetwork } from "../../base/net/https-labels.ts";
 import { type PublishOptions, publishOptions } from "../../base/net/publish-labels.ts";
 import { serviceWorkload } from "../../base/policy/identity.ts";
 import { liveLabels, labelValue } from "../../base/labels/values.ts";
@@ -26,7 +26,9 @@ export const taskPublishOptions = (task: Task, port: PortConfig): PublishOptions
 export const taskPolicy = ({ serviceAnnotations: service, stackServices }: Task): TaskPolicy => {
   const { name, stack } = serviceWorkload(service?.name ?? "", service?.labels);
   const members = stackServices.map((member) => ({ name: member.name, aliases: member.aliases }));
-  return { service: name, stack, labels: liveLabels(service?.labels), stackServices: members };
+  const earlierPorts = service?.labels[EARLIER_PORTS_LABEL];
+  const labels = { ...liveLabels(service?.labels), ...(earlierPorts && { [EARLIER_PORTS_LABEL]: earlierPorts }) };
+  return { service: name, stack, labels, stackServices: members };
 };
 
 /** A name of its own, so that joining the HTTPS proxy's network renumbers none of the task's other interfaces. */

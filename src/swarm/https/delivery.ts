@@ -10,7 +10,7 @@ import { isDesiredRunning, stateOf } from "../manager/common/tasks.ts";
 import type { HttpsLeader } from "./context.ts";
 import { type ProxyConfiguration, proxyConfiguration } from "./haproxy.ts";
 import { encodeRecord, outdatedProxies, PROXIES_RECORD } from "./records.ts";
-import { enabledSettings, sitesOf } from "./sites.ts";
+import { enabledSettings, servedSites } from "./sites.ts";
 import { swarmAddresses } from "./trust.ts";
 
 const COMPARE_MS = 30_000;
@@ -67,7 +67,7 @@ export class ProxyDelivery {
     const proxies = tasks.map((task) => ({ task, state: this.#proxies.get(task.id) ?? fresh() }));
     this.#proxies = new Map(proxies.map(({ task, state }) => [task.id, state]));
     if (!settings) return;
-    const wanted = proxyConfiguration(settings, sitesOf(control, clock.now()), swarmAddresses(control));
+    const wanted = proxyConfiguration(settings, servedSites(control, clock.now()), swarmAddresses(control));
     for (const { task, state } of proxies) {
       if (!isReachable(task)) Object.assign(state, { served: "", notBefore: 0, failures: 0 });
       if (state.isBusy || !isReachable(task)) continue;

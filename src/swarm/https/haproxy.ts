@@ -26,6 +26,8 @@ const TRUSTED_HOPS = 3;
 const REUSE_MS = 250;
 /** The connections of earlier periods count as idle until they are purged. Without room for them, HAProxy pools no new one. */
 const IDLE_SURPLUS = 256;
+/** Every other attempt may be refused. */
+const RETRIES_WITH_TWO_PORTS = 20;
 
 export interface ProxyConfiguration {
   readonly hash: string;
@@ -123,7 +125,18 @@ ${counterConfiguration.rules}  http-request del-header '^(forwarded|x[-_]real[-_
 `;
 }
 
-const backendName = ({ service, port }: SiteRoute): string => `${nameOf(service)}:${port}`;
+const backendName = ({ service, port, earlierPort }: SiteRoute): string =>
+  `${nameOf(service)}:${port}${earlierPort ? `-${earlierPort}` : ""}`;
+
+/** The virtual IP leads to a task of either version, which refuses the other's port. So the attempts alternate. */
+const earlierServer = ({ address, earlierPort }: SiteRoute): string =>
+  earlierPort
+    ? `  server earlier ${address}:${earlierPort}
+  balance roundrobin
+  option redispatch 1
+  retries ${RETRIES_WITH_TWO_PORTS}
+`
+    : "";
 
 /**
  * A pooled connection loses a request when its task exits, so only requests that may be repeated use the pool. HAProxy
@@ -139,7 +152,7 @@ function backends(route: SiteRoute): string {
   ${SET_HOST}
   option http-server-close
   ${vip}
-
+${earlierServer(route)}
 backend ${name}:pool
   balance first
   http-reuse always

@@ -1,4 +1,5 @@
 /** Starts the leader's HTTPS loops. Until HTTPS is enabled, they set no timer and send no request. */
+import { usesEarlierPorts } from "../specs/earlier-ports.ts";
 import { internalNameOf } from "../store/internal-secrets.ts";
 import type { StoreChange } from "../store/store.ts";
 import type { HttpsLeader } from "./context.ts";
@@ -19,7 +20,10 @@ export function startHttps(options: Omit<HttpsLeader, "signal">): { close(): voi
       return true;
     }
     if (!proxyId) return false;
-    if (change.kind === "task") return change.object.serviceId === proxyId;
+    if (change.kind === "task") {
+      const service = store.view.get("service", change.object.serviceId);
+      return change.object.serviceId === proxyId || (service !== undefined && usesEarlierPorts(change.object, service));
+    }
     if (change.kind === "node") return change.object.status?.state !== change.old?.status?.state;
     return change.kind === "service" || change.kind === "secret";
   };

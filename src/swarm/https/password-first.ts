@@ -6,10 +6,13 @@ import { equals } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { unavailable } from "../../base/errors.ts";
+import { emptyPasswordProblem, sharedClaims } from "../../base/net/https-conflicts.ts";
+import { PASSWORD_LABEL } from "../../base/net/https-labels.ts";
 import { timeLimit } from "../../base/time/clock.ts";
 import { pollUntil } from "../../base/time/repeat.ts";
 import { nameOf } from "../status/names.ts";
 import { versionOf } from "../store/objects.ts";
+import type { ControlApi } from "../types.ts";
 import type { HttpsManager } from "./context.ts";
 import { withPasswordOf } from "../specs/site-password.ts";
 import { probedStatus } from "./status.ts";
@@ -17,6 +20,20 @@ import { probedStatus } from "./status.ts";
 /** Less than clients wait for a response. */
 const WAIT_MS = 20_000;
 const POLL_MS = 250;
+
+/** A sibling keeps the domain closed only if it has another path. One with the same path is being replaced. */
+export function emptyPasswordRefusal(
+  labels: Readonly<Record<string, string>>,
+  stored: Service | undefined,
+  control: Pick<ControlApi, "services">,
+): string | undefined {
+  if (labels[PASSWORD_LABEL] !== "") return undefined;
+  const others = control
+    .services()
+    .flatMap(({ id, spec }) => (id === stored?.id ? [] : [spec?.annotations?.labels ?? {}]));
+  const siblings = others.filter((other) => sharedClaims(labels, other).every(([own, its]) => own.path !== its.path));
+  return emptyPasswordProblem(labels, stored?.spec?.annotations?.labels, others, siblings);
+}
 
 export async function updateWithPasswordFirst(
   { control, caller, clock, signal }: Pick<HttpsManager, "control" | "caller" | "clock" | "signal">,

@@ -1,5 +1,5 @@
 /** Derives from the services' labels which services serve each domain, and with which certificate and password. Pure. */
-import type { Secret, Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Secret, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { plainIp } from "../../base/net/address.ts";
 import { namesSameSecret } from "../../base/net/https-conflicts.ts";
 import {
@@ -14,6 +14,8 @@ import {
   secretOfClaim,
 } from "../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
+import { isOver } from "../manager/common/tasks.ts";
+import { movedClaims, usesEarlierPorts } from "../specs/earlier-ports.ts";
 import { nameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { certificateInSecret } from "./certificate.ts";
@@ -32,6 +34,8 @@ export interface SiteRoute extends DomainClaim {
   readonly service: Service;
   /** The service's virtual IP on the proxy's network; "" if it has none yet. */
   readonly address: string;
+  /** The port of the previous version, if it is another, and tasks of that version still run. */
+  readonly earlierPort?: number | undefined;
 }
 
 export interface Site {
@@ -208,6 +212,17 @@ export const sitesOf = (swarm: HttpsSource, now: number): Site[] =>
       password: passwordOf(swarm, labelsWith(PASSWORD_LABEL, claim)),
     };
   });
+
+/** The sites as the proxies serve them. */
+export function servedSites(swarm: HttpsSource & Pick<ControlApi, "tasks">, now: number): Site[] {
+  const withEarlierPort = (route: SiteRoute): SiteRoute => {
+    const { service, domain, path } = route;
+    const moved = movedClaims(service).find((claim) => claim.domain === domain && claim.path === path);
+    const runs = (task: Task) => task.serviceId === service.id && !isOver(task) && usesEarlierPorts(task, service);
+    return moved && swarm.tasks().some(runs) ? { ...route, earlierPort: moved.port } : route;
+  };
+  return sitesOf(swarm, now).map((site) => ({ ...site, routes: site.routes.map(withEarlierPort) }));
+}
 
 /** The service that has the requests that a rival asks for. */
 export const keeperOf = ({ routes }: Pick<Site, "routes">, rival: SiteRoute): Service =>

@@ -7,6 +7,7 @@ import { isProxyNetwork } from "../../base/net/https-labels.ts";
 import { shown } from "../../base/text.ts";
 import { httpsCalls } from "../calls/https-calls.ts";
 import { isDesiredRunning, stateOf } from "../manager/common/tasks.ts";
+import { movedClaims, usesEarlierPorts } from "../specs/earlier-ports.ts";
 import { nameOf, nodeNameById } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import type { NodeCallers } from "../volumes/volume-search.ts";
@@ -20,6 +21,7 @@ import {
   labelDisagreements,
   type Site,
   type SiteRoute,
+  servedSites,
   sitesOf,
 } from "./sites.ts";
 import { swarmAddresses } from "./trust.ts";
@@ -125,7 +127,7 @@ export async function probedStatus(control: ControlApi, caller: NodeCallers, now
   const settings = enabledSettings(control);
   if (!settings) return status;
   const running = Map.groupBy(control.tasks().filter(isRunning), ({ serviceId }) => serviceId);
-  const { hash } = proxyConfiguration(settings, sitesOf(control, now), swarmAddresses(control));
+  const { hash } = proxyConfiguration(settings, servedSites(control, now), swarmAddresses(control));
   const ask = ({ nodeId }: Task) => caller(nodeId, signal);
   const proxies = (running.get(settings.serviceId) ?? []).map((task) =>
     ask(task)(httpsCalls.configure, { taskId: task.id }).catch(() => undefined),
@@ -143,7 +145,12 @@ export async function probedStatus(control: ControlApi, caller: NodeCallers, now
         ask(task)(httpsCalls.sockets, { taskId: task.id }).catch(() => null),
       );
     const found = await sockets.get(task.id);
-    const unreachable = found && listenerProblem(found, plainIp(attachment.addresses[0] ?? ""), domain.port);
+    const service = control.service(task.serviceId);
+    const { port } =
+      (service && usesEarlierPorts(task, service) ? movedClaims(service) : []).find(
+        (claim) => claim.domain === domain.domain && claim.path === (domain.path ?? ""),
+      ) ?? domain;
+    const unreachable = found && listenerProblem(found, plainIp(attachment.addresses[0] ?? ""), port);
     return unreachable ? { ...domain, unreachable } : domain;
   });
   const current = (await Promise.all(proxies)).filter((served) => served?.hash === hash).length;

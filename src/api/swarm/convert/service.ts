@@ -12,6 +12,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
 import { type Decoded, int, list, num, optional, str, struct } from "../../../base/go-json.ts";
+import { withoutEmptyPassword } from "../../../base/net/https-labels.ts";
 import type { ServiceStatus } from "../../../swarm/status/service-status.ts";
 import {
   annotationFields,
@@ -146,7 +147,7 @@ function modeToJson(mode: ServiceSpec["mode"]) {
 /** The caller generates a missing name and resolves network names to IDs. */
 export function serviceSpecToProto(json: ServiceSpecJson): ServiceSpec {
   return create(ServiceSpecSchema, {
-    annotations: annotationsToProto(json),
+    annotations: annotationsToProto({ ...json, Labels: withoutEmptyPassword(json.Labels) }),
     task: taskSpecToProto(json.TaskTemplate),
     mode: modeToProto(json.Mode),
     update: ptr(json.UpdateConfig, updateConfigToProto),

@@ -3,14 +3,20 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
 import { CERTIFICATE_LABEL, PASSWORD_LABEL, REDIRECTS_LABEL } from "../../../../src/base/net/https-labels.ts";
 import { relayPortOf } from "../../../../src/base/net/relay-port.ts";
+import { parsePolicy } from "../../../../src/base/policy/labels.ts";
 import { httpsText } from "../../../../src/cli/https.ts";
 import { httpsFindings } from "../../../../src/diagnostics/health/https-findings.ts";
+import { taskImage } from "../../../../src/diagnostics/rows/image-name.ts";
+import { taskPolicy } from "../../../../src/engine/swarm/attachments.ts";
 import { httpsWarnings } from "../../../../src/swarm/https/warnings.ts";
+import { AssignmentSet } from "../../../../src/swarm/manager/serving/dispatcher/assignments.ts";
 import { versionOf } from "../../../../src/swarm/store/objects.ts";
 import { selfSigned } from "../../../support/https/own-certificate.ts";
 import { hashes } from "../../../support/https/passwords.ts";
+import { containerOf } from "../support/changes.ts";
 import { httpsWorld, MINUTE_MS } from "./world.ts";
 
 const A = "a.example.com";
@@ -134,4 +140,31 @@ test("the proxy has ports for IPv6 clients", async (t) => {
     .running(serviceId)
     .map(({ endpoint }) => endpoint?.ports.map((port) => `${port.publishedPort} ${relayPortOf(port)}`).join());
   assert.deepEqual(ports, Array(3).fill("80 8081,443 8444"));
+});
+
+test("a release that changes the port leaves the previous version's tasks theirs, until they have ended", async (t) => {
+  const world = await enabled(t);
+  const { fate } = world;
+  world.fate = (task) => (taskImage(task) === "broken" ? "fail" : fate(task));
+  await world.site("web", A, {}, { update: { order: UpdateConfig_UpdateOrder.START_FIRST } });
+  await world.run(MINUTE_MS);
+  const release = async (image: string, port: number) => {
+    await world.update(world.named("web"), (spec) => {
+      containerOf(spec).image = image;
+      Object.assign(spec.annotations ?? {}, { labels: { [`skein.https.${port}.domains`]: A } });
+    });
+    await world.run(MINUTE_MS);
+    const [{ id, nodeId } = assert.fail()] = world.running(world.named("web").id);
+    const sent = new AssignmentSet(nodeId)
+      .complete(world.store.view)
+      .changes.flatMap(({ assignment }) => (assignment?.item.case === "task" ? assignment.item.value : []))
+      .find((task) => task.id === id);
+    const { proxied = [] } = parsePolicy(taskPolicy(sent ?? assert.fail()).labels, "");
+    const servers = world.files("haproxy.cfg")[0]?.matchAll(/^ {2}server (?:vip|earlier) \S+:(\d+)$/gm) ?? [];
+    return { admitted: proxied.map(({ ports }) => ports?.first), tried: [...servers].map(([, to]) => Number(to)) };
+  };
+  assert.deepEqual(await release("broken", 8080), { admitted: [8080, 3000], tried: [8080, 3000] });
+  assert.deepEqual(await release("broken", 9090), { admitted: [9090, 3000], tried: [9090, 3000] });
+  assert.deepEqual(await release("app:2", 8080), { admitted: [8080], tried: [8080] });
+  assert.deepEqual(await release("app:2", 4180), { admitted: [4180], tried: [4180] }, "a label alone applies at once");
 });

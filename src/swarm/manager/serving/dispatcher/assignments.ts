@@ -27,6 +27,7 @@ import { policyRevision } from "../../../policy/specs.ts";
 import { hasFeature } from "../../../specs/features.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { versionOf } from "../../../store/objects.ts";
+import { withEarlierPorts } from "../../../specs/earlier-ports.ts";
 import { withKeptVolumes } from "../../../volumes/storage.ts";
 import { dependenciesOf, isOver, isSkeinNode, stateOf } from "../../common/tasks.ts";
 import { visibleObject } from "../../../store/internal-secrets.ts";
@@ -180,7 +181,8 @@ export class AssignmentSet {
     if (portWait) this.#portWaits.set(id, portWait);
     else this.#portWaits.delete(id);
     if (!sent || hasNewNames || hasNewWait || !sameForAgent(sent, task)) {
-      const value = withKeptValues(supportsIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task));
+      const served = withEarlierPorts(task, store.get("service", task.serviceId));
+      const value = withKeptValues(supportsIpv6(store.get("node", this.#nodeId)) ? served : withoutIpv6(served));
       const members = this.#namesGoTo(store) === "task" ? this.#stacks.membersFor(task) : [];
       const stackServices = members.map(({ name, aliases }) =>
         create(StackServiceSchema, { name, aliases: [...aliases] }),
