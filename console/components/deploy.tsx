@@ -144,13 +144,14 @@ export const isRiskyChange = ({ plan }: ComparedService<PlanView>): boolean =>
   plan !== undefined && (isHarmful(plan) || plan.waiting !== undefined);
 
 export function ServiceChange({ service }: { readonly service: ComparedService<PlanView> }) {
-  const { after, before, name, plan, warnings } = service;
+  const { after, before, name, newImage, plan, warnings } = service;
   return (
     <section>
       <h3>
         {name} {before === undefined && <span class="soft">new</span>}
       </h3>
       <Differences before={before} after={after} />
+      {newImage && <p>New image: {newImage}.</p>}
       {plan && <p class={isHarmful(plan) ? "bad" : ""}>{planSentence(plan)}</p>}
       {plan && <PinNotes plan={plan} />}
       {warnings.map((warning) => (

@@ -3,12 +3,16 @@ import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { invalid, messageOf, withoutRpcPrefix } from "../../base/errors.ts";
 import { anything, bool, type Decoded, list, str, struct } from "../../base/go-json.ts";
+import { isBuildTag } from "../../base/image-reference.ts";
 import { passwordsFirst } from "../../base/stacks/password-order.ts";
 import { withContentIds } from "../../base/stacks/specs.ts";
 import type { PlannedService, RehearsedDeploy } from "../../base/stacks/types.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import { networkCreate } from "../../engine/request-schemas.ts";
 import { fromNetworkCreate } from "../../engine/swarm/network-spec.ts";
+import { imageIdentity } from "../../swarm/releases/restored-spec.ts";
+import { containerOf, isImmutable } from "../../swarm/specs/image-pin.ts";
+import { nodeNameOf } from "../../swarm/status/names.ts";
 import { versionOf } from "../../swarm/store/objects.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
@@ -81,6 +85,18 @@ async function writeContent(draft: ControlApi, { kind, spec: body }: RecordedDep
   return { name, id, isNew: !stored, isChanged: id !== stored?.id };
 }
 
+/** A tag that no digest follows may name any image, so the specs do not show which one the managers have chosen. */
+function newImageOf(control: ControlApi, service: Service, spec: ServiceSpec): string | undefined {
+  const container = containerOf(spec.task);
+  if (!container || isImmutable(container.image) || isBuildTag(container.image)) return undefined;
+  if (imageIdentity(container) === imageIdentity(containerOf(service.spec?.task))) return undefined;
+  const variants = container.imagePin?.variants.map(
+    ({ id, nodeId }) => `${id.replace("sha256:", "").slice(0, 12)} of ${nodeNameOf(control.node(nodeId)) || nodeId}`,
+  );
+  const chosen = variants?.join(" or ") || container.registryImage?.digest;
+  return chosen && `${container.image} (${chosen})`;
+}
+
 async function rehearseDeploy(api: SwarmApi, request: ApiRequest, recorded: RecordedDeploy) {
   const control = controlOf(api);
   const draft = control.draft();
@@ -122,7 +138,9 @@ async function rehearseDeploy(api: SwarmApi, request: ApiRequest, recorded: Reco
       const { warnings, scalingWait } = dataOutlook(control, spec);
       const before = service?.spec && inspectedSpec(service.spec);
       const after = normalizedSpec(control, bodyOf(given, storedIds));
-      return [{ spec, view: { name: body.Name, before, after, warnings, ...(scalingWait && { scalingWait }) } }];
+      const newImage = service && newImageOf(control, service, spec);
+      const notes = { ...(newImage && { newImage }), ...(scalingWait && { scalingWait }) };
+      return [{ spec, view: { name: body.Name, before, after, warnings, ...notes } }];
     } catch (error) {
       problems.push(problemText(`service ${body.Name}`, error));
       return [];

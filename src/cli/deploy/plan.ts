@@ -13,6 +13,7 @@ import type { ComparedService as Compared } from "../../base/stacks/types.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import { hostAccess, newTies } from "./access.ts";
 import type { PathPlan } from "./project-paths.ts";
+import { OPENS_DATA } from "./translate/images.ts";
 import { type DeployedService, deployedSpec, type SwarmSurvey, surveyedNodeName } from "./translate/inputs.ts";
 import { deployedMounts } from "./translate/paths.ts";
 import { firstReplicaVolume } from "./translate/replica-volumes.ts";
@@ -162,8 +163,14 @@ function pathLines({ comparison: { services }, paths }: DeployPlan): string[] {
   ];
 }
 
-function consequenceLines({ name, before, after, changed, warnings }: ComparedService, plan: DeployPlan): string[] {
-  if (!changed) return [];
+function consequenceLines(service: ComparedService, plan: DeployPlan): string[] {
+  const { name, before, after, changed, warnings } = service;
+  if (!changed) {
+    const hasData = deployedSpec(after, "").TaskTemplate.ContainerSpec.Mounts.some(
+      ({ Type, Source, ReadOnly }) => Type !== "tmpfs" && !ReadOnly && !Source.endsWith(".sock"),
+    );
+    return service.newImage && service.plan && hasData ? [planDetail(`warning: that image ${OPENS_DATA}`)] : [];
+  }
   return [
     ...(plan.paths?.restarts.includes(name) ? ["needs new tasks to see the copied files"] : []),
     ...newTies(before, after, plan.swarm),
@@ -175,14 +182,16 @@ function consequenceLines({ name, before, after, changed, warnings }: ComparedSe
 export function servicePlanLines(
   service: ComparedService,
   isDeployed: boolean,
-  deploy: Pick<DeployPlan, "networks" | "started" | "completing">,
+  deploy: Pick<DeployPlan, "networks" | "started" | "completing"> & { readonly swarm?: Pick<SwarmSurvey, "nodes"> },
 ): string[] {
-  const { networks, started, completing } = deploy;
+  const { networks, started, completing, swarm } = deploy;
   const { name, before, after, changed, plan } = service;
   const title = `${isJobSpec(after) ? "job" : "service"} ${name}`;
   if (!before) return [planRow("create", `${title} (${deployedSpec(after, "").TaskTemplate.ContainerSpec.Image})`)];
-  const withNames = (line: string) => networks.reduce((text, { Id, Name }) => text.replaceAll(Id, Name), line);
-  const changes = specChanges(before, after).map((line) => planDetail(withNames(line)));
+  const named = [...networks, ...(swarm?.nodes ?? []).map((node) => ({ Id: node.id, Name: node.name }))];
+  const withNames = (line: string) => named.reduce((text, { Id, Name }) => text.replaceAll(Id, Name), line);
+  const image = service.newImage && (changed || plan) ? [`new image: ${service.newImage}`] : [];
+  const changes = [...specChanges(before, after).map(withNames), ...image].map(planDetail);
   if (isContinuing(service, completing)) return [planRow("continue", `${title}, which is still running`)];
   if (isDeployed && runsAtDeploy(after)) {
     const warning = completing.includes(name) ? [planDetail("warning: this stops the run that is in progress")] : [];
@@ -223,6 +232,7 @@ export function specChanges(before: unknown, after: unknown): string[] {
     }
     const setting = path.join(".").replace(/^TaskTemplate\.(?:ContainerSpec\.)?/, "");
     if (setting === "Labels.skein.deployed.image") return [];
+    if (setting === "Labels.skein.after") return ["the services that it waits for: changed"];
     if (setting === "Env") return variableChanges(listAt(before, ...path), listAt(after, ...path));
     const [oldText, newText] = masked.map((spec) => JSON.stringify(valueAt(spec, path), withoutIds) ?? "none");
     return [oldText === newText ? `${setting}: changed` : `${setting}: ${oldText} -> ${newText}`];

@@ -159,7 +159,7 @@ export async function surveySwarm(
     imageVolumeHolders: listed.flatMap(({ name, isHolder }) => (isHolder ? name : [])),
     pinnedVolumes,
     databases: slots.flatMap(({ service, volumes }) =>
-      volumes.flatMap(({ source, database }) => (database ? { service, source } : [])),
+      volumes.flatMap(({ source, database, node: owner }) => (database ? { service, source, nodeId: owner?.id } : [])),
     ),
     adoptedVolumes: new Map(records.map(({ Spec }) => [Spec.Name, Buffer.from(Spec.Data, "base64").toString()])),
     partlyMissingPaths: reports.flatMap(({ missingPaths }) => missingPaths),

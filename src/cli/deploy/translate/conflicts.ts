@@ -6,15 +6,15 @@ import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { shellWord } from "../../../base/quoting.ts";
 import { mustComplete, type ServiceDraft, type StackDraft } from "./draft.ts";
 import { surveyedNodeName, swarmServiceName } from "./inputs.ts";
-import { checkLeftOverWriters } from "./left-over-writers.ts";
 import { isPredefinedNetwork } from "./networks.ts";
+import { checkOtherWriters } from "./other-writers.ts";
 
 /**
  * Adds the swarm's conflicts to the findings. Of the services that have left the file, the deploy first removes those in
  * `removed`, and keeps those in `leftOver`.
  */
 export function findConflicts(stack: StackDraft, removed: readonly string[], leftOver: readonly string[]): void {
-  checkLeftOverWriters(stack, leftOver);
+  checkOtherWriters(stack, leftOver);
   checkNames(stack);
   checkPorts(stack, removed);
   checkExternalObjects(stack);

@@ -1,6 +1,11 @@
 /** Attaches the services that have domains to the HTTPS proxy's network, and finds their conflicts before any change. */
 import { isObject, valueAt } from "../../../base/collections/object.ts";
-import { claimProblems, secretConflicts, sharedClaims } from "../../../base/net/https-conflicts.ts";
+import {
+  claimProblems,
+  emptyPasswordProblem,
+  secretConflicts,
+  sharedClaims,
+} from "../../../base/net/https-conflicts.ts";
 import {
   claimsOf,
   domainsOf,
@@ -78,6 +83,13 @@ export function translateDomains(service: ServiceDraft, stack: StackDraft): void
   const domains = domainsIn(service);
   for (const problem of new Set(conflictsInFile(service, stack))) fail(problem);
   if (domains.length === 0) return;
+  const opening = emptyPasswordProblem(
+    project.services[service.name]?.deploy.labels ?? {},
+    service.existing?.Labels,
+    swarm.services.map(({ Spec }) => Spec.Labels),
+    stack.services.map((other) => other.source.deploy.labels),
+  );
+  if (opening) fail(opening);
   for (const label of secretLabels) inheritSecret(label, service, stack);
   // Without a swarm, `--print` shows the file for one that has HTTPS.
   if (swarm.swarmId !== "" && !swarm.networks.some(({ Labels }) => isProxyNetwork(Labels)))

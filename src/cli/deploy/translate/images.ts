@@ -6,6 +6,7 @@ import { isSocketMount, type ServiceDraft, type StackDraft } from "./draft.ts";
 import type { DeployedService, SurveyedNode } from "./inputs.ts";
 
 const RECORD_LABEL = "skein.deployed.image";
+export const OPENS_DATA = "will open this service's data. It may be a new major version, so make a backup first";
 
 /** The image that the last deploy gave a service, as the stack file spelled it, and the record of that if it has one. */
 export function imageOfLastDeploy(spec: DeployedService["Spec"] | undefined) {
@@ -47,11 +48,7 @@ function warnOfUpgrade({ image, existing, labels, source, storage, place }: Serv
   const isPinned = labelValue({ ...labels, ...source.deploy.labels }, "skein.placement.stay") === "true";
   const hasData = isPinned || storage.some((mount) => mount.isWritable && !isSocketMount(mount));
   if (!hasData || name !== withoutDigest(imageOfLastDeploy(existing).reference)) return;
-  findings.note(
-    `${place}.image`,
-    `warning: ${name} now names another image, which will open this service's data. It may be a new major version, ` +
-      "so make a backup first",
-  );
+  findings.note(`${place}.image`, `warning: ${name} now names another image, which ${OPENS_DATA}`);
 }
 
 /** Skein nodes get a private image from the manager, which has it only for its own architecture. */

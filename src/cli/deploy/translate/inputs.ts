@@ -117,7 +117,11 @@ export interface SwarmSurvey {
   /** The volumes with a pin, also of removed services. */
   readonly pinnedVolumes?: readonly string[] | undefined;
   /** The volumes and paths in which services keep a database. */
-  readonly databases?: readonly { readonly service: string; readonly source: string }[];
+  readonly databases?: readonly {
+    readonly service: string;
+    readonly source: string;
+    readonly nodeId?: string | undefined;
+  }[];
   /** The anonymous volumes that earlier deploys took over from Compose, keyed by the name of the recording config. */
   readonly adoptedVolumes: ReadonlyMap<string, string>;
   /** The mounted paths that nodes usually have, such as `/etc/timezone`, but that one of them lacks. */

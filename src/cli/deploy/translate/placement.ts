@@ -60,13 +60,14 @@ function shareWithReplicas(service: ServiceDraft, stack: StackDraft): void {
 }
 
 /** Warns of settings that mean one particular host under Compose. A constraint would cost the service its failover. */
-function warnOfAnyHost(service: ServiceDraft, { swarm, findings }: StackDraft): void {
+function warnOfAnyHost(service: ServiceDraft, stack: StackDraft): void {
+  const { swarm, findings } = stack;
   const { source, place, constraints, homeNodeId } = service;
   if (!service.getsDefaults || choosesItsNodes(service) || constraints.length > 0 || swarm.nodes.length < 2) return;
   const usesItsHost =
     service.usesHostNetwork ||
     source.ports.some(({ mode }) => mode === "host") ||
-    source.extra_hosts.some((entry) => entry.endsWith("host-gateway"));
+    (gatewayNames(service).length > 0 && !(usedGatewayName(service) && canRunAtHome(service, stack)));
   if (!usesItsHost) return;
   findings.note(
     place,
@@ -74,6 +75,40 @@ function warnOfAnyHost(service: ServiceDraft, { swarm, findings }: StackDraft): 
       `node.hostname==${surveyedNodeName(swarm, homeNodeId)} under deploy.placement`,
   );
 }
+
+const gatewayNames = ({ source }: ServiceDraft): string[] =>
+  source.extra_hosts.flatMap((entry) => /^(.+)[=:]host-gateway$/.exec(entry)?.[1] ?? []);
+
+/** Many files declare such a name only for a debugger. It counts if the variables or the command use it. */
+function usedGatewayName(service: ServiceDraft): string | undefined {
+  const { environment, entrypoint, command } = service.source;
+  const words = [...Object.values(environment), ...(entrypoint ?? []), ...command]
+    .join(" ")
+    .toLowerCase()
+    .split(/[^\w.-]+/);
+  return gatewayNames(service).find((name) => words.includes(name.toLowerCase()));
+}
+
+/** Whether a constraint to the project's node would neither stop the service nor part it from its volumes. */
+function canRunAtHome(service: ServiceDraft, stack: StackDraft): boolean {
+  const { homeNodeId } = service;
+  const { nodes, volumeNodes } = stack.swarm;
+  const [group = []] = groupsBySource(stack.services, (member) => localVolumes(member, stack)).filter((members) =>
+    members.includes(service),
+  );
+  return (
+    nodes.some(({ id, acceptsTasks }) => id === homeNodeId && acceptsTasks) &&
+    group
+      .flatMap((member) => localVolumes(member, stack))
+      .every((name) => volumeNodes.get(name)?.includes(homeNodeId) ?? true)
+  );
+}
+
+/** Whether the service calls a program on the project's host. A deployed one is tied only when its tasks are replaced. */
+const callsItsHost = (service: ServiceDraft, stack: StackDraft): boolean =>
+  usedGatewayName(service) !== undefined &&
+  (service.existing?.TaskTemplate.Placement.Constraints.includes(`node.id==${service.homeNodeId}`) ||
+    (service.takesNewDefaults && canRunAtHome(service, stack)));
 
 const canPin = (service: ServiceDraft): boolean =>
   service.getsDefaults && !service.source.deploy.mode.startsWith("global") && !isBackupJob(service);
@@ -127,7 +162,8 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
       findings.note(service.place, "warning: it starts empty if its deploy section excludes its volumes' node");
   }
   const volumes = [...new Set(group.flatMap((service) => localVolumes(service, stack)))];
-  const anchor = movable.find((service) => usesHostPath(service, stack));
+  const anchor =
+    movable.find((service) => usesHostPath(service, stack)) ?? movable.find((service) => callsItsHost(service, stack));
   const plain = volumes.filter((name) => isPlainVolume(name, stack));
   const others = volumes.filter((name) => !plain.includes(name));
   const plainOf = (service: ServiceDraft) => localVolumes(service, stack).filter((name) => plain.includes(name));
@@ -240,9 +276,17 @@ function checkHomeNode(service: ServiceDraft, volumes: readonly string[], stack:
   const { homeNodeId, place } = service;
   const { swarm, findings } = stack;
   const home = surveyedNodeName(swarm, homeNodeId);
-  const choose = `set the label ${DEPLOY_NODE_LABEL} under deploy.labels to the ID of the node that has the paths`;
-  if (swarm.nodes.some(({ id }) => id === homeNodeId)) findings.note(place, `stays on ${home}, whose paths it mounts`);
-  else findings.fail(place, `it mounts paths of the node ${home}, which is not in the swarm; ${choose}`);
+  const { owned, tie, uses, used } = usesHostPath(service, stack)
+    ? { owned: "paths", tie: "whose paths it mounts", uses: "mounts paths", used: "mounted paths" }
+    : {
+        owned: "program",
+        tie: `which it calls as ${usedGatewayName(service)}`,
+        uses: "calls a program",
+        used: "called a program",
+      };
+  const choose = `set the label ${DEPLOY_NODE_LABEL} under deploy.labels to the ID of the node that has the ${owned}`;
+  if (swarm.nodes.some(({ id }) => id === homeNodeId)) findings.note(place, `stays on ${home}, ${tie}`);
+  else findings.fail(place, `it ${uses} of the node ${home}, which is not in the swarm; ${choose}`);
   const earlier = swarm.containers
     .filter((container) => container.service === service.name)
     .map(({ nodeId }) => nodeId);
@@ -250,7 +294,7 @@ function checkHomeNode(service: ServiceDraft, volumes: readonly string[], stack:
   if (!isChosen && earlier[0] && !earlier.includes(homeNodeId))
     findings.fail(
       place,
-      `under Compose it mounted paths of ${surveyedNodeName(swarm, earlier[0])}, not of ${home}; ${choose}`,
+      `under Compose it ${used} of ${surveyedNodeName(swarm, earlier[0])}, not of ${home}; ${choose}`,
     );
   for (const name of volumes) {
     const nodes = swarm.volumeNodes.get(name) ?? [];
@@ -258,7 +302,7 @@ function checkHomeNode(service: ServiceDraft, volumes: readonly string[], stack:
     const elsewhere = nodes.map((id) => surveyedNodeName(swarm, id)).join(", ");
     findings.fail(
       place,
-      `it mounts paths of ${home}, but the volume ${name} is on ${elsewhere}; use skein service move, or ${choose}`,
+      `it ${uses} of ${home}, but the volume ${name} is on ${elsewhere}; use skein service move, or ${choose}`,
     );
   }
 }

@@ -1,10 +1,11 @@
 /** Translates a Compose project into a stack file. This file does no I/O. */
 
+import { withoutEmptyPassword } from "../../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { translateContainer } from "./container.ts";
 import { keepFilePermissions, translateContents, warnOfWrittenContents } from "./contents.ts";
 import { deferJob } from "./deferred-jobs.ts";
-import type { ServiceDraft, StackDraft } from "./draft.ts";
+import { isSocketMount, type ServiceDraft, type StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
 import { adoptHostnames } from "./host-names.ts";
 import { translateDomains } from "./https.ts";
@@ -95,8 +96,9 @@ function firstDeployNode({ project, swarm }: TranslationInputs): string {
   return node?.id ?? swarm.nodeId;
 }
 
-function startDraft(name: string, source: ComposeService, inputs: TranslationInputs): ServiceDraft {
+function startDraft(name: string, given: ComposeService, inputs: TranslationInputs): ServiceDraft {
   const { project } = inputs;
+  const source = { ...given, deploy: { ...given.deploy, labels: withoutEmptyPassword(given.deploy.labels) } };
   const { existing, recordedNodeId, getsDefaults } = deployedState(project, inputs.swarm, name);
   const homeNodeId = recordedNodeId ?? firstDeployNode(inputs);
   const image = inputs.images.get(name) ?? { reference: composeImageName(project, name), isBuilt: !!source.build };
@@ -144,7 +146,7 @@ function startDraft(name: string, source: ComposeService, inputs: TranslationInp
   };
 }
 
-function readsContainerLabels({ source }: ServiceDraft, { services }: StackDraft): boolean {
+function readsContainerLabels({ source, storage }: ServiceDraft, { services }: StackDraft): boolean {
   const variables = Object.entries(source.environment).map(([name, value]) => `${name}=${value}`);
   const settings = [...(source.entrypoint ?? []), ...source.command, ...variables].join(" ");
   if (/providers[._]docker[._]swarmmode(?![= ]false)|providers[._]docker[= ]false/i.test(settings)) return false;
@@ -153,8 +155,9 @@ function readsContainerLabels({ source }: ServiceDraft, { services }: StackDraft
   const hasRoutes = services.some((service) =>
     Object.keys(service.source.labels).some((label) => /^(?:traefik\.|caddy)/.test(label)),
   );
+  const reachesEngine = "DOCKER_HOST" in source.environment || storage.some(isSocketMount);
   return (
-    /nginx-proxy(?![\w-])|docker-gen/.test(source.image) ||
+    (reachesEngine && /nginx-proxy(?![\w-])|docker-gen/.test(source.image)) ||
     (hasRoutes && /(?:traefik|caddy-docker-proxy)(?:[:@]|$)/.test(source.image))
   );
 }

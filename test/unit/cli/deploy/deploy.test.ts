@@ -962,3 +962,91 @@ test("pinned replicas keep the host names of Compose's containers, unless the fi
   const checksItself = { ...pinned, healthcheck: { test: ["CMD", "check", "app:80"] }, networks: { default: null } };
   assert.match(warningOf(checksItself, [container(1, first)]), /warning: its host name changes from 0123456789ab/);
 });
+
+test("a copy of a project gets no second server on its database, but may share other directories", () => {
+  const Mounts = ["/srv/pg", "/srv/media"].map((Source) => ({ Type: "bind", Source, Target: "/target" }));
+  const deployed = (Name: string, stack: string) => {
+    const Spec = { Name, Labels: { "com.docker.stack.namespace": stack }, Mode: { Replicated: { Replicas: 1 } } };
+    return deployedService({ Spec: { ...Spec, TaskTemplate: { ContainerSpec: { Mounts } } } }, "");
+  };
+  const problems = (db: object, nodeId = HERE, ...others: SwarmSurvey["services"]) => {
+    const databases = [{ service: "main_db", source: "/srv/pg", nodeId }];
+    return translate({ db }, { swarm: { services: [deployed("main_db", "main"), ...others], databases } }).problems;
+  };
+  const db = { volumes: [bind("/srv/pg", false)] };
+  assert.match(problems(db), /main_db writes to the database in \/srv\/pg, .* add -p main\. .*own directory/);
+  assert.match(problems({ ...db, deploy: { labels: { "skein.placement.stay": "false" } } }), /main_db writes/);
+  assert.equal(problems(db, THERE), "");
+  assert.equal(problems(db, HERE, deployed("shop_db", "shop")), "", "it is deployed like that already");
+  for (const other of [
+    { volumes: [bind("/srv/media", false)] },
+    { volumes: [bind("/srv/pg")] },
+    { ...db, deploy: { mode: "replicated-job" } },
+    { ...db, deploy: { labels: { "skein.placement.writers": "multiple" } } },
+  ])
+    assert.equal(problems(other), "");
+});
+
+test("a service that calls its host stays on the project's node, unless that would stop or move it", () => {
+  const extra_hosts = ["host.docker.internal=host-gateway"];
+  const app = { extra_hosts, environment: { DB: "postgres://me@host.docker.internal:5432/shop" } };
+  const constraints = (service: object, circumstances?: Circumstances) => {
+    const { services, problems } = translate({ app: service }, circumstances);
+    assert.equal(problems, "");
+    return services.app.deploy.placement?.constraints ?? [];
+  };
+  const tied = [`node.id==${HERE}`];
+  assert.deepEqual(constraints(app), tied);
+  assert.match(translate({ app }).notes, /^services\.app: stays on here, which it calls as host\.docker\.internal$/);
+  assert.deepEqual(constraints({ extra_hosts: ["db:host-gateway"], command: ["psql", "--host=db"] }), tied);
+  assert.deepEqual(constraints({ extra_hosts: ["db:host-gateway"], command: ["mariadb"] }), []);
+  assert.deepEqual(constraints({ ...app, deploy: { placement: { constraints: ["node.role==worker"] } } }), [
+    "node.role==worker",
+  ]);
+  const elsewhere = { swarm: { volumeNodes: new Map([["shop_data", [THERE]]]) } };
+  assert.deepEqual(constraints({ ...app, volumes: [volume("data")] }, elsewhere), []);
+  assert.match(translate({ app: { ...app, volumes: [volume("data")] } }, elsewhere).notes, /may run on any node/);
+
+  const labels = { "skein.compose.node": HERE };
+  assert.deepEqual(constraints(app, running(labels)), []);
+  assert.deepEqual(constraints(app, running(labels, { TaskTemplate: { Placement: { Constraints: tied } } })), tied);
+  const replaced = { ...translate({ app }, running(labels)).stack, replacedAnyway: new Set(["shop_app"]) };
+  assert.deepEqual(translateProject(replaced, new DeployFindings()).services[0]?.constraints, tied);
+});
+
+test("an empty password label means none, but opens no site", () => {
+  const domain = { "skein.https.80.domains": "a.example.com" };
+  const app = { networks: { default: null }, deploy: { labels: { ...domain, "skein.https.password": "" } } };
+  const { services, problems } = translate({ app });
+  assert.deepEqual([services.app.deploy.labels["skein.https.password"], problems], [undefined, ""]);
+  assert.equal(translate({ app: { deploy: { labels: { "skein.https.password": "" } } } }).problems, "");
+  const closed = running({ ...domain, "skein.https.password": "users" });
+  assert.match(translate({ app }, closed).problems, /is empty, which would open a\.example\.com .* delete the label/);
+  assert.match(translate({ renamed: app }, closed).problems, /is empty/);
+  assert.equal(translate({ app: { ...app, deploy: { labels: domain } } }, closed).problems, "");
+  const labels = { "skein.https.80.domains": "a.example.com/api", "skein.https.password": "users" };
+  assert.equal(translate({ app, api: { ...app, deploy: { labels } } }, closed).problems, "");
+});
+
+test("the plan names a new image behind an unchanged tag, and nodes by their names", () => {
+  const lines = (before: object, after: object, service: object) => {
+    const services = [{ name: "db", before, after, warnings: [], ...service }];
+    const comparison = { services, networks: [], contents: [], others: [], warnings: [] };
+    const lists = { networks: [], removed: [], started: [], failed: [], completing: [] };
+    return planLines({ comparison, swarm: { ...unknownSwarm, nodes }, ...lists } as never).join("\n");
+  };
+  const spec = { TaskTemplate: { ContainerSpec: { Mounts: [{ Type: "volume", Source: "data" }] } } };
+  const plan = { counts: { "is replaced": 1 }, steps: [] };
+  assert.match(
+    lines(spec, spec, { changed: false, plan, newImage: "box:1 (5d1c0e7a9b42 of there)" }),
+    /restart .*\n +new image: box:1 \(5d1c0e7a9b42 of there\)\n +warning: that image will open this service's data/,
+  );
+  const tied = { TaskTemplate: { Placement: { Constraints: [`node.id==${THERE}`] } } };
+  assert.match(lines({}, tied, { changed: true }), /Constraints: none -> \["node\.id==there"\]/);
+});
+
+test("an image named nginx-proxy reads containers only if it can reach the engine", () => {
+  const image = "example/nginx-proxy";
+  assert.doesNotMatch(translate({ app: { image } }).notes, /Swarm provider/);
+  assert.match(translate({ app: { image, volumes: [bind("/var/run/docker.sock")] } }).notes, /Swarm provider/);
+});
