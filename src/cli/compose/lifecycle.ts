@@ -1,12 +1,13 @@
 /** `skein compose stop`, `start` and `restart`. */
 import { shellWord } from "../../base/quoting.ts";
 import type { EngineAddress } from "../../base/engine-client.ts";
+import { valueAt } from "../../base/collections/object.ts";
 import { DockerClients } from "../deploy/clients.ts";
 import type { ComposeFlags } from "../deploy/compose.ts";
 import { editedCopies } from "./edited-copies.ts";
 import { editedFiles } from "./edited-files.ts";
 import { namedMembers, withDependencies, withRestartedDependents } from "./members.ts";
-import { findProject, isStoppable, requireDeployed, withoutWithdrawnJobs } from "./project.ts";
+import { deployedSpecOf, findProject, isStoppable, requireDeployed, withoutWithdrawnJobs } from "./project.ts";
 import { type ControlFlags, serviceControl } from "./service-control.ts";
 import { startAndWait, stopInOrder } from "./transitions.ts";
 
@@ -48,4 +49,10 @@ export async function changeProject(
       );
   }
   await startAndWait(control, await withoutWithdrawnJobs(project, members, keys, control.say), action);
+  for (const member of project.members.filter((other) => !members.includes(other))) {
+    const { key, name } = member;
+    const schedule = valueAt(deployedSpecOf(project, member), ["Labels", "skein.schedule"]);
+    if (schedule && schedule !== "manual" && (await control.read(name)).stopped)
+      control.say(`warning: ${name} is still stopped, and misses its scheduled runs; run skein compose start ${key}`);
+  }
 }

@@ -1,6 +1,11 @@
-/** Derives the finding of a job service from its current and its last run. Pure. */
+/** Derives the findings of job services from their runs and schedules. Pure. */
+import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { isJob } from "../../swarm/manager/common/tasks.ts";
+import { hasNoReplicas, scheduleOf } from "../../swarm/manager/deciding/jobs/record.ts";
 import type { JobView } from "../../swarm/manager/deciding/jobs/types.ts";
-import { finding, type FindingSubject } from "./findings.ts";
+import { stackOf } from "../../swarm/specs/start-order.ts";
+import { nameOf } from "../../swarm/status/names.ts";
+import { aboutService, finding, type FindingSubject } from "./findings.ts";
 import type { Finding } from "./types.ts";
 
 /** Returns the job's most serious problem, if any. A failed run is reported until a later run has ended. */
@@ -17,4 +22,20 @@ export function jobFinding({ active, last, skipped }: JobView, subject: FindingS
   }
   if (last?.state !== "stopped" || active) return undefined;
   return finding("job-stopped", subject, { what: "its last run did not finish", why: last.reason });
+}
+
+/** A schedule that `compose stop` has turned off is a problem once its stack serves again, as after `compose start app`. */
+export function stoppedScheduleFindings(services: readonly Service[]): Finding[] {
+  const serving = new Set(services.flatMap((it) => (it.stopped || isJob(it) ? [] : stackOf(it.spec) || [])));
+  return services.flatMap((job) => {
+    const stack = stackOf(job.spec) ?? "";
+    const isCron = job.stopped && typeof scheduleOf(job.spec) === "object" && !hasNoReplicas(job.spec);
+    if (!isCron || !serving.has(stack)) return [];
+    return finding("job-schedule-stopped", aboutService(job.id, nameOf(job)), {
+      what: "it is stopped and misses its scheduled runs, while its stack runs",
+      key: "stopped",
+      stack,
+      service: nameOf(job).replace(`${stack}_`, ""),
+    });
+  });
 }

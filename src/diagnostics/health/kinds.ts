@@ -173,6 +173,11 @@ export const trackedKinds = {
     "warn",
     "If `skein job ls` shows a run that hangs, end it with `skein job stop {name}`. Once no run is active, `skein job run {name}` makes up for the skipped one.",
   ),
+  "job-schedule-stopped": kind(
+    "services",
+    "warn",
+    "Run `skein compose -p {stack} start {service}`. If it is meant to stay off, give it 0 replicas, which suspends its schedule.",
+  ),
   "job-schedule-ambiguous": kind(
     "services",
     "warn",

@@ -16,6 +16,7 @@ import { withComposeRemedy } from "./compose-remedies.ts";
 import { databaseFindings } from "./database-findings.ts";
 import { UNMEASURED } from "./disk-consumers.ts";
 import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
+import { stoppedScheduleFindings } from "./job-findings.ts";
 import { serviceFinding } from "./service-findings.ts";
 import type { Finding } from "./types.ts";
 import { managersBelowSchema, SCHEMA_VERSION } from "../../swarm/specs/schema-version.ts";
@@ -95,6 +96,7 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
         ),
       ),
     ...services.flatMap((service) => serviceFinding(service) ?? []).map((found) => withComposeRemedy(found, specs)),
+    ...stoppedScheduleFindings(specs),
     ...databaseFindings(swarm),
     ...enforcementWarnings(swarm, swarm.services()).map((what) =>
       finding("policy-unenforced", theSwarm, { what, key: what }),

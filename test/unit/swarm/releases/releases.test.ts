@@ -19,12 +19,14 @@ import { isPlanCurrent, planStack, recordStack } from "../../../../src/base/stac
 import { replayPlan } from "../../../../src/base/stacks/replay.ts";
 import { callStack, listReleases, loadStack, previewRollback } from "../../../../src/base/stacks/running.ts";
 import { type RollbackChoice, releaseResultText } from "../../../../src/base/stacks/types.ts";
+import { stoppedScheduleFindings } from "../../../../src/diagnostics/health/job-findings.ts";
 import { taskImage } from "../../../../src/diagnostics/rows/image-name.ts";
 import { usesOf } from "../../../../src/engine/swarm/images/uses.ts";
 import { proxyNetworkSpec } from "../../../../src/swarm/https/proxy-spec.ts";
 import { domainClaims } from "../../../../src/swarm/https/sites.ts";
 import { retainedSpecs } from "../../../../src/swarm/releases/records.ts";
 import { serviceActivity } from "../../../../src/swarm/status/service-activity.ts";
+import { versionOf } from "../../../../src/swarm/store/objects.ts";
 import { hashes } from "../../../support/https/passwords.ts";
 import { containerOf, swarmOf } from "../support/changes.ts";
 
@@ -226,9 +228,14 @@ test("rollbacks walk back through the good releases, and keep the size and the s
   await world.control.removeService(world.named("old").id);
   await world.release({ web: { image: "app:5", replicas: 2 }, added: { image: "app:5" } });
 
-  await world.rollBack();
+  assert.deepEqual((await world.preview()).undecided, [
+    { name: "shop_added", changes: [], obstacle: "it is not part of release 4" },
+  ]);
+  await assert.rejects(world.rollBack(), /name or exclude shop_added/);
+  const excluded = ["added"];
+  await world.rollBack({ services: ["web"] });
   assert.deepEqual(world.images("web"), ["app:4", "app:4"]);
-  assert.deepEqual((await world.rollBack()).missing, ["shop_old"]);
+  assert.deepEqual((await world.rollBack({ excluded })).missing, ["shop_old"]);
   assert.deepEqual([world.images("web"), world.images("added")], [["app:2", "app:2"], ["app:5"]]);
   assert.equal(world.control.services().length, 2);
   assert.deepEqual(await world.history(), [
@@ -237,8 +244,8 @@ test("rollbacks walk back through the good releases, and keep the size and the s
     "3 failed, rolled back",
     "4 ready, rolled back",
     "5 ready, rolled back",
-    "6 ready, rollback to 4, rolled back",
-    "7 ready, rollback to 2",
+    "6 ready, rollback to 4 without shop_added, rolled back",
+    "7 ready, rollback to 2 without shop_added",
   ]);
   assert.equal((await world.preview()).target.number, 1);
   await assert.rejects(world.preview({ release: 8 }), /shop has no release 8/);
@@ -262,9 +269,11 @@ test("a database must be named or excluded, and a pinned application goes back w
   const release = 1;
   assert.deepEqual((await world.preview({ release })).undecided, [
     { name: "shop_db", changes: ["the image postgres:1"] },
+    { name: "shop_queue", changes: ["its earlier settings"] },
+    { name: "shop_dump", changes: ["the image postgres:1"], isJob: true },
   ]);
   await assert.rejects(world.rollBack({ release }), /name or exclude shop_db/);
-  const { services } = await world.rollBack({ release, excluded: ["db"] });
+  const { services } = await world.rollBack({ release, excluded: ["db", "queue", "dump"] });
   assert.deepEqual(
     services.map(({ name }) => name),
     ["shop_app", "shop_psql", "shop_watcher", "shop_worker"],
@@ -340,7 +349,7 @@ for (const isJob of [true, false]) {
   });
 }
 
-test("a rollback waits for a database that keeps later settings, and says which secret it keeps", async (t) => {
+test("a rollback says which secret an excluded database keeps", async (t) => {
   const world = await swarm(t);
   const stack = (version: number): Definitions => ({
     db: { image: "postgres:1", volume: "db", usesSecret: true },
@@ -348,8 +357,8 @@ test("a rollback waits for a database that keeps later settings, and says which 
     web: { image: `app:${version}`, usesSecret: true },
   });
   for (const version of [1, 2]) await world.release(stack(version), `key ${version}`);
-  const { awaited, services } = await world.rollBack({ excluded: ["db"] });
-  assert.deepEqual(awaited, ["shop_web", "shop_queue"]);
+  const { awaited, services } = await world.rollBack({ excluded: ["db", "queue"] });
+  assert.deepEqual(awaited, ["shop_web"]);
   assert.match(String(services[0]?.warnings), /shop_db keeps the present secret shop_key/);
 });
 
@@ -386,7 +395,7 @@ test("a restored service still reaches the database that has moved to another ne
   const db = { image: "postgres:1", volume: "db" };
   await world.release({ db: { ...db, networks: ["default"] }, web: { image: "app:1", networks: ["default"] } });
   await world.release({ db: { ...db, networks: ["back"] }, web: { image: "app:2", networks: ["front", "back"] } });
-  await world.rollBack();
+  await world.rollBack({ excluded: ["db"] });
   assert.deepEqual([networks("web"), networks("db")], [["default", "back"], ["back"]]);
   assert.deepEqual((await world.preview({ release: 1 })).services, []);
   await world.rollBack({ release: 1, services: ["web", "db"] });
@@ -462,7 +471,7 @@ test("past an added, removed or renamed service, a site keeps its entry points, 
       return [annotations?.labels, endpoint?.ports, task?.networks.map(({ target }) => target).sort()];
     });
   const before = connections();
-  await world.rollBack({ release: 1 });
+  await world.rollBack({ release: 1, excluded: ["gate"] });
   const images = ["web", "api"].map((key) => containerOf(world.named(key).spec as never).image);
   assert.deepEqual([images, connections()], [["app:1", "api:1"], before]);
 });
@@ -484,7 +493,7 @@ test("ports, domains and the password go back past an added service, and nothing
     cache: { image: "redis:7" },
   });
   await world.release({ web: open, mail: { image: "mail:1", port: 8025 } }, "", [], ["shop_cache"]);
-  await world.rollBack({ release: 1 });
+  await world.rollBack({ release: 1, excluded: ["mail"] });
   assert.deepEqual(web(), [{ ...stackLabel, ...closed }, 0]);
 
   await world.release({ web: { image: "app:1" }, proxy: { image: "nginx:1", networks, labels: closed } });
@@ -622,4 +631,90 @@ test("a path that relies on a sibling's password is open neither in a first depl
   );
   await replayPlan(world.target, await world.plan({ api, front: site("admin.test", "users") }, "", ["shop_web"]), {});
   assert.deepEqual([[...passwords], control.named("service", "shop_web")], [["users"], undefined]);
+});
+
+test("a cron job goes back with the service whose image it shares, and no other job does unasked", async (t) => {
+  const world = await swarm(t);
+  const job = (image: string, schedule: string) => ({ image, isJob: true, labels: { "skein.schedule": schedule } });
+  const stack = (version: number): Definitions => ({
+    web: { image: `app:${version}` },
+    invoices: job(`app:${version}`, "@yearly"),
+    seed: job(`app:${version}`, "manual"),
+    report: job(`report:${version}`, "@yearly"),
+    backup: job("tools:1", "@yearly"),
+    migrate: { image: "migrate:1", isJob: true, env: `V=${version}` },
+  });
+  for (const version of [1, 2]) await world.release(stack(version));
+  const names = (listed: readonly { name: string }[]) => listed.map(({ name }) => name.replace("shop_", "")).sort();
+  const { services, undecided } = await world.preview();
+  assert.deepEqual(
+    [names(services), names(undecided)],
+    [
+      ["invoices", "web"],
+      ["report", "seed"],
+    ],
+  );
+  assert.ok((await listReleases(world.target, "shop")).releases[1]?.images.includes("report:1"));
+
+  const { jobStatus } = world.named("migrate");
+  await world.rollBack({ services: ["web", "invoices", "report"], excluded: ["seed"] });
+  const containers = ["invoices", "report", "seed"].map((key) => containerOf(world.named(key).spec as never));
+  assert.deepEqual(
+    containers.map(({ image }) => image),
+    ["app:1", "report:1", "app:2"],
+  );
+  assert.deepEqual([world.named("migrate").jobStatus, world.running(world.named("invoices").id)], [jobStatus, []]);
+  assert.equal((await world.history()).at(-1), "3 ready, rollback to 1 without shop_seed");
+});
+
+test("an empty password label is not stored, and is refused once the site has a password", async (t) => {
+  const world = await swarm(t);
+  const { control } = world;
+  await control.createNetwork(proxyNetworkSpec(undefined));
+  await control.createNetwork(create(NetworkSpecSchema, { annotations: { name: "own" } }));
+  const data = Buffer.from(`ann:${hashes.costliest}\n`);
+  await control.createSecret(create(SecretSpecSchema, { annotations: { name: "users" }, data }));
+  const site = (password?: string) => ({
+    image: "app:1",
+    networks: ["own", "skein-https"],
+    labels: { "skein.https.3000.domains": "shop.test", "skein.https.password": password },
+  });
+  const password = () => world.named("web").spec?.annotations?.labels["skein.https.password"];
+  await world.release({ web: site("") });
+  assert.deepEqual(
+    [password(), (await world.plan({ web: site("") })).comparison.services[0]?.changed],
+    [undefined, false],
+  );
+  await world.release({ web: site("users") });
+  for (const key of ["web", "renamed"]) await assert.rejects(world.plan({ [key]: site("") }), /would open shop\.test/);
+  await world.release({ web: site() });
+  assert.equal(password(), undefined);
+});
+
+test("a stopped schedule is a problem once its stack runs again", async (t) => {
+  const world = await swarm(t);
+  const { control } = world;
+  const backup = { image: "tools:1", isJob: true, labels: { "skein.schedule": "@yearly" } };
+  await world.release({ web: { image: "app:1" }, backup });
+  const remedies = () => stoppedScheduleFindings(control.services()).map(({ remedy }) => remedy);
+  for (const key of ["web", "backup"]) await control.stopService(world.named(key).id);
+  assert.deepEqual(remedies(), []);
+  await control.startService(world.named("web").id);
+  assert.match(remedies().join(), /`skein compose -p shop start backup`/);
+  await control.startService(world.named("backup").id);
+  assert.deepEqual(remedies(), []);
+});
+
+test("only an update that may be meant to run a stack's scheduled job says that it did not", async (t) => {
+  const world = await swarm(t);
+  const backup = { image: "tools:1", isJob: true, labels: { "skein.schedule": "@yearly" } };
+  await world.release({ backup });
+  const update = async (ForceUpdate: number) => {
+    const { TaskTemplate, ...spec } = specOf("backup", backup, "");
+    const path = `/services/shop_backup/update?version=${versionOf(world.named("backup"))}`;
+    const body = { ...spec, TaskTemplate: { ...TaskTemplate, ForceUpdate } };
+    return JSON.stringify(await call(world.target, { method: "POST", path, body }));
+  };
+  assert.doesNotMatch(await update(0), /was not run/);
+  assert.match(await update(1), /was not run/);
 });
