@@ -18,7 +18,8 @@ x-job: &job
       fi
       # Sets $$snapshot to restic's arguments for the backup of the path $$1 that is to be restored.
       choose_snapshot() {
-        set -- --host $${RESTORE_FROM:+dump-}$${RESTORE_FROM:-$$SERIES} --path $$1
+        # RESTORE_FROM names another stack. Its repository may be read-only, so it is not locked.
+        set -- $${RESTORE_FROM:+--no-lock} --host $${RESTORE_FROM:+dump-}$${RESTORE_FROM:-$$SERIES} --path $$1
         groups=$$(restic snapshots "$$@" --group-by tags --json)
         if [ -z "$$SNAPSHOT" ] && [[ $$groups == *group_key*group_key* ]]; then
           restic snapshots "$$@"
@@ -39,7 +40,6 @@ x-job: &job
     AWS_SHARED_CREDENTIALS_FILE: /run/secrets/s3_credentials
     # The host of this stack's snapshots, which separates them from all others in the repository.
     SERIES: 'dump-{{index .Service.Labels "com.docker.stack.namespace"}}'
-    RESTORE_FROM: ${RESTORE_FROM:-} # another stack, whose snapshots a restore takes
     PGUSER: postgres
     PGDATABASE: shop
   secrets: [db_password, restic_password, s3_credentials]
@@ -63,7 +63,9 @@ services:
       POSTGRES_DB: shop
       POSTGRES_PASSWORD_FILE: /run/secrets/db_password
     secrets: [db_password]
-    volumes: [data:/var/lib/postgresql/data]
+    volumes:
+      - data:/var/lib/postgresql/data
+      - &shared-memory { type: tmpfs, target: /dev/shm, tmpfs: { size: 268435456 } } # parallel queries outgrow 64 MB
     stop_grace_period: 2m
     deploy:
       replicas: ${DB_REPLICAS:-1}
@@ -124,7 +126,7 @@ services:
         alter role postgres password :'password';
         SQL
         gosu postgres pg_ctl stop --timeout 3600
-    volumes: [data:/var/lib/postgresql/data]
+    volumes: [data:/var/lib/postgresql/data, *shared-memory]
     deploy:
       <<: *manual
       labels:

@@ -31,7 +31,9 @@ services:
     environment:
       POSTGRES_PASSWORD_FILE: /run/secrets/db_password
     secrets: [db_password]
-    volumes: [data:/var/lib/postgresql/data]
+    volumes:
+      - data:/var/lib/postgresql/data
+      - { type: tmpfs, target: /dev/shm, tmpfs: { size: 268435456 } } # parallel queries outgrow 64 MB
     stop_grace_period: 2m
     deploy:
       replicas: ${DB_REPLICAS:-1} # 0 on new hosts, until the restore has succeeded

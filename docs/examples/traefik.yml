@@ -3,7 +3,7 @@
 #   ACME_EMAIL=YOUR-EMAIL docker stack deploy -c traefik.yml site
 #
 # - If Traefik's node fails, the sites are down until it has started on another manager and ordered new certificates.
-# - Access to the manager's socket is root access to the swarm, also with `:ro`.
+# - Access to the manager's socket is root access to the swarm.
 # - With `lbswarm`, requests go to the virtual IP, and so follow health checks, `skein.balance` and connection draining.
 # - The routing mesh keeps the client's address, so no port needs host mode.
 # - Traefik keeps its connections open. Let the server shut down gracefully, or an update cuts a request on one.
@@ -30,7 +30,7 @@ services:
       - "443:443"
     networks: [proxy]
     volumes:
-      - /var/run/docker.sock:/var/run/docker.sock:ro
+      - /var/run/docker.sock:/var/run/docker.sock
       - certificates:/certificates
     deploy:
       labels:

@@ -16,8 +16,8 @@ services:
     ports:
       - { target: 80, published: 80, mode: host }
     volumes:
-      # This is root access to the swarm, also with :ro.
-      - /var/run/docker.sock:/var/run/docker.sock:ro
+      # This is root access to the swarm.
+      - /var/run/docker.sock:/var/run/docker.sock
     deploy:
       mode: global
       endpoint_mode: dnsrr

@@ -24,6 +24,7 @@ const held = new AsyncDisposableStack();
 let project: LabProject;
 let visitor: Visitor;
 let dotEnv: string;
+let bucket: Awaited<ReturnType<typeof serveBucket>>;
 
 const visit = async (domain: string, path: string) => (await visitor.fetch("manager", domain, { path })).body.trim();
 const notes = (domain: string) => visit(domain, "/cgi-bin/notes");
@@ -49,7 +50,7 @@ before(async () => {
   const scratch = held.adopt(mkdtempSync(join(tmpdir(), "skein-recipes-")), removeTree);
   const archives = [await standInArchive("busybox"), await standInArchive("postgres18"), await httpsArchive("proxy")];
   const lab = held.use(await TestLab.up("recipes", "10.49.5.0/24", { hosts: 1, images: [] }));
-  const bucket = held.use(await serveBucket(scratch, lab.lab.spec.gateway));
+  bucket = held.use(await serveBucket(scratch, lab.lab.spec.gateway));
   await lab.swarm();
   for (const archive of [...archives, ...bucket.archives]) await lab.ok("manager", "load", "--input", archive);
   held.use(await serveNames(lab, new Map([DOMAIN, STAGING].map((name) => [name, [lab.host("manager").address]]))));
@@ -72,6 +73,12 @@ test("a site without uploads so far is backed up and restored, and can then stor
   await project.shell("skein job run shop_backup");
 });
 
+test("the project builds two images, and the database has 256 MB of shared memory", { skip }, async () => {
+  const images = await project.shell("docker stack services --format '{{.Image}}' shop");
+  assert.equal(new Set(images.match(/.*:skein-.*/g)).size, 2);
+  assert.match(await project.shell("docker exec shop_db.1 cat /proc/mounts"), /\/dev\/shm tmpfs .*size=262144k/);
+});
+
 test("a dump's ID does not empty the uploads", { skip }, async () => {
   const [, id] = /^(\w{8}) .*\/all\.sql/m.exec(await project.shell("skein job run shop_repository")) ?? assert.fail();
   await project.shell(
@@ -85,7 +92,11 @@ test("a dump's ID does not empty the uploads", { skip }, async () => {
 test("staging runs newer code on its own data", { skip }, async () => {
   const tasks = () => project.shell("docker stack ps -q shop");
   const before = await tasks();
-  project.write({ "staging.env": dotEnv + blockUnder("Staging", "ini", page), ...secondRelease });
+  const variables = blockUnder("Staging", "ini", page).replace(/https:.*BUCKET/, await bucket.serveStaging());
+  project.write({ "staging.env": variables.replace(/^COMPOSE_PROJECT_NAME.*/, ""), ...secondRelease });
+  const forgotten = await project.tryShell("skein deploy --yes --env-file staging.env");
+  assert.match(forgotten.stderr, /the last release of shop read \.env/);
+  project.write({ "staging.env": variables });
   await follow("Staging");
   await visitor.serial(["manager"], STAGING);
   await addNote(STAGING, 2);
@@ -94,9 +105,15 @@ test("staging runs newer code on its own data", { skip }, async () => {
 });
 
 test("staging gets production's backup, and production never gets staging's", { skip }, async () => {
-  await follow("Last night");
+  const heading = "Production's backup";
+  project.write({
+    "production-backup.env": blockUnder(heading, "ini", page).replace(/https:.*BUCKET/, await bucket.serveReadOnly()),
+    "production-backup.yml": blockUnder(heading, "yaml", page),
+  });
+  await follow(heading);
   await hasNotes(STAGING, 1);
   await addNote(STAGING, 3);
+  assert.doesNotMatch(await project.shell("docker service inspect --pretty staging_restore"), /source_|RESTORE_FROM=/);
   for (const job of ["staging_backup", "shop_restore", "shop_restore-uploads"])
     await project.shell(`skein job run ${job}`);
   await hasNotes(DOMAIN, 1);

@@ -23,29 +23,31 @@ export const dumpImagesArchive = (): Promise<string> =>
  * restic's image the bucket's CA, as the original has the public ones.
  */
 export async function serveBucket(directory: string, address: string) {
-  mkdirSync(join(directory, "s3/bucket"), { recursive: true });
+  mkdirSync(directory, { recursive: true });
   const { server } = await writeCertificates(directory, ["server"], [address]);
   const trusting = join(directory, "restic.tar");
   await writeArchive(trusting, [await restic(readFileSync(server.ca, "utf8"))]);
   const archives = [await dumpImagesArchive(), trusting];
-  const access = [
-    "--addr",
-    `tls://${address}:9000`,
-    "--addr",
-    `http://${address}:9001`,
-    "--auth-key",
-    "KEY-ID,SECRET-KEY",
-  ];
   const files = ["--cert", server.cert, "--key", server.key, "--config", "", "--cache-dir", join(directory, "cache")];
-  const child = spawn(join(s3Programs(), "bin/rclone"), ["serve", "s3", ...access, ...files, join(directory, "s3")], {
-    stdio: "ignore",
-  });
-  const exited = once(child, "exit");
-  await eventually("the S3 server listens", async () => (await probePort(address, 9000)) === "accepted");
+  const servers = new AsyncDisposableStack();
+  /** rclone's keys are all alike, so each one with other rights gets a port of its own. */
+  async function serve(port: number, root: string, key: string, ...flags: string[]): Promise<string> {
+    mkdirSync(join(directory, root, "bucket"), { recursive: true });
+    const access = ["--addr", `tls://${address}:${port}`, "--auth-key", key, ...flags];
+    const child = spawn(join(s3Programs(), "bin/rclone"), ["serve", "s3", ...access, ...files, join(directory, root)], {
+      stdio: "ignore",
+    });
+    const exited = once(child, "exit");
+    servers.defer(async () => void (child.kill() && (await exited)));
+    await eventually("the S3 server listens", async () => (await probePort(address, port)) === "accepted");
+    return `https://${address}:${port}/bucket`;
+  }
   return {
-    url: `https://${address}:9000/bucket`,
+    url: await serve(9000, "s3", "KEY-ID,SECRET-KEY", "--addr", `http://${address}:9001`),
+    serveReadOnly: () => serve(9002, "s3", "READ-KEY-ID,READ-SECRET-KEY", "--read-only"),
+    serveStaging: () => serve(9003, "staging", "STAGING-KEY-ID,STAGING-SECRET-KEY"),
     plainUrl: `http://${address}:9001/bucket`,
     archives,
-    [Symbol.asyncDispose]: async () => void (child.kill() && (await exited)),
+    [Symbol.asyncDispose]: () => servers.disposeAsync(),
   };
 }

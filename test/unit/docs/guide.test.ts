@@ -22,9 +22,9 @@ test("every stack file in the guide is run by a test", () => {
       .map(() => page),
   );
   assert.deepEqual(
-    found,
-    // test/host/journey.ts runs the first one.
-    ["install.md", ...guideStacks.map(({ page }) => page)],
+    found.sort(),
+    // test/host/journey.ts runs the first one, and test/long/guide-recipes.root.test.ts the second.
+    ["install.md", "recipes.md", ...guideStacks.map(({ page }) => page)].sort(),
   );
 });
 
