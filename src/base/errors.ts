@@ -53,7 +53,9 @@ export function messageOf(thrown: unknown): string {
   const error = firstFailure(thrown);
   // Node reports a host whose addresses all failed as an AggregateError without a message.
   if (error instanceof AggregateError && error.message === "") return error.errors.map(messageOf).join("; ");
-  return error instanceof Error ? error.message : String(error);
+  if (!(error instanceof Error)) return String(error);
+  // grpc-js puts the status before the peer's message, as in "2 UNKNOWN: ".
+  return "details" in error ? error.message.replace(/^\d{1,2} [A-Z_]+: (?=.)/, "") : error.message;
 }
 
 /**

@@ -61,7 +61,7 @@ export function alertsCommand(): Command {
   subcommand("ls", "list the receivers and their failed deliveries")
     .option("--json", "print JSON")
     .action(async (flags: EngineFlags & { json?: boolean }) => {
-      const all = await list(engineOf(flags));
+      const all = await list(engineOf(flags, "read"));
       const rows = all.receivers.map(({ id, format, host, queued, failures, error }) => {
         return [id, format, host, String(queued), failures > 0 ? `${count(failures, "failed attempt")}: ${error}` : ""];
       });

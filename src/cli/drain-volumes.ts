@@ -58,12 +58,17 @@ export async function planAllSlots(
   return { plans, left };
 }
 
-export function requireMovable(plans: readonly VolumeMovePlan[]): void {
+export async function requireMovable(target: EngineAddress, plans: readonly VolumeMovePlan[]): Promise<void> {
   const refused = plans.filter(({ refusals }) => refusals.length > 0);
   if (refused.length === 0) return;
   const flags = [...new Set(refused.map(({ service }) => `--leave ${service}`))].join(" ");
   const otherwise = `With ${flags}, those volumes stay, and their tasks wait for the node.`;
-  throw conflict(["nothing was moved or drained", ...refused.map(refusalOf), otherwise].join("\n"));
+  const moving = (await unfinishedMoves(target))
+    .map(nameOfSlot)
+    .filter((slot) => refused.map(nameOfSlot).includes(slot));
+  const remedy =
+    moving.length > 0 ? `The move of ${moving.join(" and ")} continues; repeat this command after it.` : otherwise;
+  throw conflict(["this command has started no move and no drain", ...refused.map(refusalOf), remedy].join("\n"));
 }
 
 /** Moves the volumes of all slots off the node. No new move starts unless the plans show that every slot can move. */
@@ -76,7 +81,7 @@ export async function moveAllSlots(target: EngineAddress, nodeId: string, flags:
   };
   for (const begun of await unfinishedMoves(target)) if (begun.cancellable) await finish(begun);
   const { plans, left } = await planAllSlots(target, nodeId, flags);
-  requireMovable(plans);
+  await requireMovable(target, plans);
   // List the slots again after each move, because slots that share a volume move together.
   const next = async () =>
     (await volumesOn(target, nodeId)).slots.find(({ service }) => !flags.leave?.includes(service));

@@ -63,11 +63,14 @@ export function chooseEngine(
   return { target, isDefault: false, ...(context === undefined && { notice }) };
 }
 
-/** Chooses the engine from this process's flags and environment, and prints the notice if there is one. */
-export function selectEngine(flags: EngineFlags): SelectedEngine {
+/**
+ * Chooses the engine from this process's flags and environment, and prints the notice if there is one. A command that only
+ * reads prints it only if `docker` would use another engine.
+ */
+export function selectEngine(flags: EngineFlags, use?: "read"): SelectedEngine {
   const selected = chooseEngine(flags, process.env, engineFiles.some(existsSync));
-  if (selected.notice) writeStderr(`skein: ${selected.notice}\n`);
+  if (selected.notice && (use !== "read" || selected.isDefault)) writeStderr(`skein: ${selected.notice}\n`);
   return selected;
 }
 
-export const engineOf = (flags: EngineFlags): EngineAddress => selectEngine(flags).target;
+export const engineOf = (flags: EngineFlags, use?: "read"): EngineAddress => selectEngine(flags, use).target;

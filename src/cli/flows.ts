@@ -29,7 +29,7 @@ export function flowsCommand(): Command {
     .option(...contextOption)
     .option("--json", "print JSON; with --follow, one document per line")
     .action(async (service: string = "", options: FlowsOptions) => {
-      const target = engineOf(options);
+      const target = engineOf(options, "read");
       const query = new URLSearchParams({
         service,
         refused: `${options.refused ?? false}`,

@@ -190,7 +190,7 @@ export function httpsCommand(): Command {
     .option(...hostOption)
     .option(...contextOption)
     .action(async (flags: EngineFlags & { json?: boolean }) => {
-      const status = await readHttpsStatus(engineOf(flags));
+      const status = await readHttpsStatus(engineOf(flags, "read"));
       if (flags.json) printJson(status);
       else writeStdout(httpsText(status));
     });

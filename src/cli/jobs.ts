@@ -67,7 +67,7 @@ export function jobCommand(): Command {
     .option(...hostOption)
     .option(...contextOption)
     .action(async (flags: EngineFlags & { json?: boolean }) => {
-      const list = (await engineRequest(engineOf(flags), PATH)) as JobList;
+      const list = (await engineRequest(engineOf(flags, "read"), PATH)) as JobList;
       if (flags.json) printJson(list);
       else writeStdout(jobTable(list, Date.now()) || "no jobs\n");
     });

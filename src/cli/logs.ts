@@ -45,7 +45,7 @@ export const sinceParameter = (text: string): string =>
     : text.replace(/^(\d+)d/, (_, days) => `${days * 24}h`);
 
 async function printLogs(name: string, flags: LogsFlags): Promise<void> {
-  const target = engineOf(flags);
+  const target = engineOf(flags, "read");
   const { follow = false, tail = "all" } = flags;
   const since = sinceParameter(flags.since ?? "");
   // The name selects the same services as for `skein wait`.

@@ -143,7 +143,7 @@ export function nodeCommand(): Command {
       if (flags.dryRun) {
         const { plans, ...rest } = moveVolumes ? await planAllSlots(target, ID, flags) : { plans: [] };
         printPreview({ ...(await previewDrain(target, ID, name, plans, deadline)), ...rest }, flags);
-        return requireMovable(plans);
+        return await requireMovable(target, plans);
       }
       const volumes = moveVolumes ? await moveAllSlots(target, ID, flags) : { volumeMoves: [] };
       const result = await drainAndWait(target, ID, deadline, flags);

@@ -61,7 +61,7 @@ export function oldCopyCommand(): Command {
     .option(...hostOption)
     .option(...contextOption)
     .action(async (flags: EngineFlags & { json?: boolean }) => {
-      const list = await listOf(engineOf(flags));
+      const list = await listOf(engineOf(flags, "read"));
       writeStdout(flags.json ? `${JSON.stringify(list, undefined, 2)}\n` : oldCopyTable(list));
       for (const gap of gapsOf(list)) writeStderr(`skein: ${gap}\n`);
       if (list.unreachable.length > 0) process.exitCode = 1;

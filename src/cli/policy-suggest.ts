@@ -38,7 +38,7 @@ export function suggestCommand(): Command {
 
 async function suggest(stack: string, options: SuggestOptions): Promise<void> {
   const path = `/skein/v1/policy/suggest?${new URLSearchParams({ stack, since: options.since ?? "" })}`;
-  const suggestion = (await engineRequest(engineOf(options), path)) as PolicySuggestion;
+  const suggestion = (await engineRequest(engineOf(options, "read"), path)) as PolicySuggestion;
   if (suggestion.services.every(({ period }) => !period)) {
     const advice = `give its services the label ${POLICY_MODE_LABEL}=audit, then use the stack`;
     throw invalid([`no service of stack ${stack} was recorded: ${advice}`, ...suggestion.warnings].join("; "));

@@ -42,7 +42,7 @@ async function check(from: string, destination: string, options: CheckOptions): 
     throw invalid(`expected a destination and port such as db:5432 or [fd00::5]:53/udp, not '${destination}'`);
   }
   const path = `/skein/v1/policy/check?${new URLSearchParams({ from, to, port })}`;
-  const result = (await call(engineOf(options), { path })) as PolicyCheck;
+  const result = (await call(engineOf(options, "read"), { path })) as PolicyCheck;
   writeStdout(options.json ? `${JSON.stringify(result, null, 2)}\n` : checkText(result));
   if ((result.verdict === "refused") !== (options.expect === "refused")) process.exitCode = UNEXPECTED_EXIT_CODE;
 }

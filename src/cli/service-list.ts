@@ -34,7 +34,7 @@ export function serviceListCommand(): Command {
     .option(...contextOption)
     .action(async (service: string | undefined, flags: EngineFlags & { json?: boolean }) => {
       if (service === "") throw invalid("the service's name is empty");
-      const target = engineOf(flags);
+      const target = engineOf(flags, "read");
       const { slots } = (await engineRequest(target, pathOf(service ?? ""))) as StatefulSlotList;
       const list = await withOldCopies(target, service ?? "", slots);
       writeStdout(

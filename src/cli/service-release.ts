@@ -37,5 +37,5 @@ export async function releaseNamedSlots(
     print(`released ${pin.service}.${pin.slot}; ${storageName(pin.source)} ${state}`);
   }
   for (const { service, slot } of hold ? slots : [])
-    print(`${service}.${slot} starts when a job with skein.volume.access=replace has restored its volumes`);
+    print(`${service}.${slot} starts when a restore job has filled its volumes`);
 }

@@ -93,7 +93,7 @@ export function serviceCommand(): Command {
     .command("release")
     .argument("<task...>", slotArgument[1])
     .description("let each pinned SERVICE.SLOT start on another node, without the data in its volumes")
-    .option("--hold", "keep it from starting until a job with skein.volume.access=replace has restored its volumes")
+    .option("--hold", "keep it from starting until a restore job has filled its volumes")
     .option("-y, --yes", "do not ask for confirmation")
     .option(...hostOption)
     .option(...contextOption)

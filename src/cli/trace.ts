@@ -19,7 +19,7 @@ export function traceCommand(): Command {
     .option("--json", "print JSON")
     .action(async (from: string, to: string, options: EngineFlags & { json?: boolean }) => {
       const path = `/skein/v1/trace?${new URLSearchParams({ from, to })}`;
-      const trace = (await engineRequest(engineOf(options), path)) as Trace;
+      const trace = (await engineRequest(engineOf(options, "read"), path)) as Trace;
       writeStdout(options.json ? `${JSON.stringify(trace, null, 2)}\n` : traceText(withPrintableLines(trace)));
       process.exitCode = exitCodes[trace.verdict.status];
     });

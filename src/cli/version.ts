@@ -13,7 +13,7 @@ interface VersionJson {
 }
 
 async function engineVersion(flags: EngineFlags) {
-  const target = engineOf(flags);
+  const target = engineOf(flags, "read");
   const { Version, GitCommit, Platform, Components } = (await call(target, { path: "/version" })) as VersionJson;
   const skein = Components?.find(({ Name }) => Name === "Skein");
   const name = skein?.Name ?? (Platform?.Name || "Docker Engine");

@@ -4,11 +4,13 @@ import type { LastLines } from "../api/swarm/last-lines.ts";
 import { call, type EngineAddress, EngineRefusal, formatAddress } from "../base/engine-client.ts";
 import { invalid, messageOf, SkeinError } from "../base/errors.ts";
 import { printableLine, withPrintableLines } from "../base/quoting.ts";
+import { shown } from "../base/text.ts";
 import { systemClock } from "../base/time/clock.ts";
 import { parseDuration } from "../base/time/duration.ts";
 import type { Finding } from "../diagnostics/health/types.ts";
 import type { NamedVerdict, VerdictList } from "../diagnostics/rows/types.ts";
-import { servingText } from "../diagnostics/rows/verdict-text.ts";
+import { idleTexts, servingText } from "../diagnostics/rows/verdict-text.ts";
+import { withoutWaitingMark } from "../swarm/specs/start-order.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { type OutputFlags, printJson, report } from "./follow.ts";
 import { type ReleaseOutcome, watchRelease } from "./release-watch.ts";
@@ -85,11 +87,13 @@ async function withPortWarnings(target: EngineAddress, services: readonly Report
   });
 }
 
-function progressLine({ name, done, wanted, cause, summary, reason }: NamedVerdict): string {
+function progressLine({ name, done, wanted, cause, summary, reason, serving }: NamedVerdict): string {
   // The report at the end has the output of a task that has exited.
   const shortReason = reason.includes("task: non-zero exit") ? withoutOutput(reason) : reason;
-  const tasks = wanted > 0 && cause !== "rolled-back" ? ` (${done}/${wanted})` : "";
-  return `${name}: ${summary}${tasks}${reason && `: ${shortReason}`}`;
+  const running = serving.reduce((sum, version) => sum + version.tasks, 0);
+  const updated = serving.some(({ latest }) => !latest) ? ` updated, ${running} running` : "";
+  const tasks = wanted > 0 && cause !== "rolled-back" ? ` (${done}/${wanted}${updated})` : "";
+  return `${name}: ${summary}${tasks}${reason && `: ${withoutWaitingMark(shortReason)}`}`;
 }
 
 function failureLines(service: ReportedService): string[] {
@@ -97,16 +101,27 @@ function failureLines(service: ReportedService): string[] {
   // Stack traces are indented with tabs.
   const lastLines = (service.lastLines ?? []).map((line) => printableLine(line.replaceAll("\t", "    ")));
   const lines = ["", `service ${name}: ${summary}`];
-  if (reason) lines.push(`  Reason: ${lastLines.length > 0 ? withoutLogLines(reason) : reason}`);
+  if (reason) lines.push(`  Reason: ${lastLines.length > 0 ? withoutLogLines(reason) : withoutWaitingMark(reason)}`);
   if (lastLines.length > 0)
-    lines.push(`  Last lines of task ${failedTask}:`, ...lastLines.map((line) => `    ${line}`));
+    lines.push(
+      `  Last lines of task ${failedTask}:`,
+      ...lastLines.map((line) => `    ${line}`),
+      `  Whole log: docker service logs ${failedTask}`,
+    );
   if (logError) lines.push(`  The log of task ${failedTask} could not be read: ${logError}`);
   if (heldBack && heldBack !== reason) lines.push(`  Held back: ${heldBack}`);
   return [...lines, `  Serving now: ${servingText({ serving })}`];
 }
 
+const isIdleJob = ({ summary }: NamedVerdict): boolean =>
+  summary === idleTexts.scheduled || summary === idleTexts.manual;
+
 function reportText({ name, result, services }: WaitReport): string {
-  if (result === "ready") return `${name} is ready`;
+  if (result === "ready") {
+    const empty = services.flatMap((service) => (service.summary === idleTexts.empty ? service.name : []));
+    if (empty.length > 0) return `${name} is deployed, with no replicas of ${shown(empty)}`;
+    return services.every(isIdleJob) ? `${name} is deployed` : `${name} is ready`;
+  }
   const unready = services.filter(({ state }) => state !== "ready");
   // Failed services come last, because people read the end of a CI log first.
   unready.sort((first, second) => Number(first.state === "failed") - Number(second.state === "failed"));
@@ -128,14 +143,15 @@ export async function waitForRelease(
   verify?: () => Promise<boolean>,
 ): Promise<WaitReport> {
   if (name === "") throw invalid("the name of the stack or service is empty");
-  const shown = new Map<string, string>();
+  const printed = new Map<string, string>();
   const { result, services } = await watchRelease({
     read: async () => (await readVerdicts(target, name)).filter((service) => only?.includes(service.name) ?? true),
     show(verdicts) {
-      for (const verdict of verdicts) {
-        const line = progressLine(withPrintableLines(verdict));
-        if (shown.get(verdict.id) !== line) report(flags, line);
-        shown.set(verdict.id, line);
+      for (const verdict of verdicts.filter((service) => !isIdleJob(service))) {
+        // A deploy or rollback starts the stopped services that it waits for, so their remedy does not apply.
+        const line = progressLine(withPrintableLines(only && verdict.stopped ? { ...verdict, reason: "" } : verdict));
+        if (printed.get(verdict.id) !== line) report(flags, line);
+        printed.set(verdict.id, line);
       }
     },
     timeoutMs: flags.timeout,
@@ -165,7 +181,7 @@ export function waitCommand(): Command {
     .option(...hostOption)
     .option(...contextOption)
     .action(async (name: string, flags: EngineFlags & WaitFlags) => {
-      const outcome = await waitForRelease(engineOf(flags), name, flags);
+      const outcome = await waitForRelease(engineOf(flags, "read"), name, flags);
       if (flags.json) printJson(outcome);
       if (outcome.result !== "ready") process.exitCode = 1;
     });

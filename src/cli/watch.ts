@@ -15,7 +15,7 @@ export function watchCommand(): Command {
     .option(...contextOption)
     .action(async (topics: string[], options: EngineFlags) => {
       const query = new URLSearchParams({ topic: topics.join(",") || "summary" });
-      for await (const line of lines(engineOf(options), `/skein/v1/watch?${query}`, closedStdout)) {
+      for await (const line of lines(engineOf(options, "read"), `/skein/v1/watch?${query}`, closedStdout)) {
         writeStdout(`${JSON.stringify(line)}\n`);
       }
     });

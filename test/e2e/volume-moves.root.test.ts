@@ -320,7 +320,7 @@ test("a drain moves a database once its port is free and its nested volume is re
   const drain = `node drain --move-volumes ${source}`;
   const message = await refused(
     drain,
-    /nothing was moved[\s\S]+plain.1 has written to \/srv\/data, .*--discard-nested/,
+    /has started no move[\s\S]+plain.1 has written to \/srv\/data, .*--discard-nested/,
   );
   assert.match(message, /plain.1 cannot start on worker-\d: Bind for 0.0.0.0:5433 failed: port is already allocated/);
   assert.doesNotMatch(message, /share/);
@@ -507,7 +507,7 @@ test("restic backs the database up, a failed restore changes nothing, and anothe
   assert.match(await swarmEvents(0), NODE_DOWN);
   await refused("job run shop_restore", /is down.*skein service release --hold shop_db.1/);
   await succeeds(`service release --hold ${DB}.1`);
-  await shows(DB, /waiting for a job with skein.volume.access=replace to restore volume shop_data/);
+  await shows(DB, /waiting for a restore job to fill volume shop_data/);
   await succeeds("job run shop_restore");
   assert.equal(await served([otherThan(lost)], backedUp), otherThan(lost));
 });

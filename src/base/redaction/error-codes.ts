@@ -14,6 +14,8 @@ const phrases = [
   "the swarm had no leader, the managers were restored, or their clock jumped",
   "the leader's clock has passed this time before",
   "unhealthy container",
+  "the node is down; if its proxy still runs, it serves earlier domains and passwords",
+  "(?:it serves another configuration|if one more fails, nothing can be changed|\\d{1,2} more managers? may fail)",
   "(?:has CRLF line ends|is built for another architecture)",
   "no suitable node",
   "(?:insufficient resources|scheduling constraints not satisfied|unsupported platform|host-mode port already in use)",

@@ -23,7 +23,7 @@ export function doctorCommand(): Command {
     .option("--json", "print JSON")
     .option("--bundle [file]", "also write a support archive without secrets, keys or environment values")
     .action(async (options: DoctorOptions) => {
-      const { target, isDefault } = selectEngine(options);
+      const { target, isDefault } = selectEngine(options, "read");
       const { report, isRunning } = await fetchReport(target, isDefault && process.platform === "linux");
       writeStdout(options.json ? `${JSON.stringify(report, null, 2)}\n` : doctorText(report));
       if (options.bundle !== undefined) {

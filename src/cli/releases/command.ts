@@ -18,7 +18,7 @@ export function releasesCommand(): Command {
     .option(...hostOption)
     .option(...contextOption)
     .action(async (stack: string, flags: EngineFlags & OutputFlags) => {
-      const list = await listReleases(engineOf(flags), stack);
+      const list = await listReleases(engineOf(flags, "read"), stack);
       if (flags.json) return void printJson(list);
       const rows = list.releases.map((release) => [
         String(release.number),

@@ -95,7 +95,7 @@ export function showCommand(): Command {
 }
 
 async function printService(options: ShowOptions, name: string): Promise<void> {
-  const target = engineOf(options);
+  const target = engineOf(options, "read");
   const view = (await engineRequest(target, `/skein/v1/services/${encodeURIComponent(name)}`)) as ServiceView;
   // Unlike the view, the list of old copies needs a quorum, so its failure is only a warning.
   const list = await withOldCopies(target, view.id, view.slots ?? []).catch((error) => {
@@ -107,7 +107,7 @@ async function printService(options: ShowOptions, name: string): Promise<void> {
 
 /** Fetches and prints a view. The response is not validated, because the engine and the CLI share its type. */
 async function print<T>(options: ShowOptions, path: string, text: (view: T) => string): Promise<void> {
-  const view = await engineRequest(engineOf(options), `/skein/v1/${path}`);
+  const view = await engineRequest(engineOf(options, "read"), `/skein/v1/${path}`);
   writeStdout(options.json ? `${JSON.stringify(view, null, 2)}\n` : text(printableView(view) as T));
 }
 

@@ -1,6 +1,7 @@
 /** The remedies that change a service's spec, worded for a service of a Compose project. Pure. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { composeAdvice, isComposeService } from "../../swarm/specs/compose-services.ts";
+import { withoutWaitingMark } from "../../swarm/specs/start-order.ts";
 import type { ProblemCode } from "./findings.ts";
 import type { Finding } from "./types.ts";
 
@@ -18,7 +19,8 @@ const edits: ReadonlyMap<string, string> = new Map<ProblemCode, string>([
 ]);
 
 export function withComposeRemedy(found: Finding, services: readonly Service[]): Finding {
-  const edit = found.kind === "service" && edits.get(found.code);
-  const service = edit && services.find(({ id }) => id === found.about);
-  return service && isComposeService(service) ? { ...found, remedy: `${composeAdvice(edit)}.` } : found;
+  const service = found.kind === "service" && services.find(({ id }) => id === found.about);
+  if (!service || !isComposeService(service)) return found;
+  const edit = edits.get(found.code);
+  return { ...found, why: withoutWaitingMark(found.why), ...(edit && { remedy: `${composeAdvice(edit)}.` }) };
 }

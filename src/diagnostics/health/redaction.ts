@@ -18,8 +18,14 @@ export const safeChecks = new Set<unknown>([
   "kernel",
   "packages",
 ] satisfies CheckName[]);
-const safeCodes =
-  /^(?:node-(?:down|inactive)|manager-unreachable|managers-even|conntrack-full|container-memory|host-memory|vxlan-\w+|policy-unenforced|alert-undelivered)$/;
+/** The other problems that Skein describes in a sentence of its own, which quotes no error and no spec. */
+const safeCodes = new RegExp(
+  `^(?:${[
+    "node-(?:down|inactive|duplicate|unfit)|manager-unreachable|managers-even|swarm-locked|address-(?:wrong|unreachable)",
+    "conntrack-full|container-memory|host-memory|vxlan-\\w+|policy-unenforced|alert-undelivered|https-proxy-\\w+",
+    "volume-(?:claim-unproven|superseded|cloned)|apparmor-missing|setting-needs-restart|bridge-(?:in-use|outside-pools)",
+  ].join("|")})$`,
+);
 
 /** Whether a problem's description is safe. Its reason may still quote a task's error. */
 export const hasSafeDescription = ({ kind, code }: { kind?: unknown; code?: unknown }): boolean =>
@@ -28,7 +34,7 @@ export const hasSafeDescription = ({ kind, code }: { kind?: unknown; code?: unkn
 export function redactedTexts(found: Finding): Pick<Finding, "what" | "why"> {
   if (safeChecks.has(found.check)) return found;
   return {
-    what: hasSafeDescription(found) ? found.what : redactToErrorCodes(found.what),
+    what: hasSafeDescription(found) ? found.what : `${found.code}: ${redactToErrorCodes(found.what)}`,
     why: redactToErrorCodes(found.why),
   };
 }

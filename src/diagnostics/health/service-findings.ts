@@ -49,7 +49,7 @@ function releaseText(service: ServiceState): string {
   const { verdict, update, failures } = service;
   if (verdict.cause === "crashing" && failures >= CRASH_LOOP_FAILURES) return "";
   if (verdict.state === "failed" || isRollback(service)) return verdict.summary;
-  if (isUpdateBlocked(service)) return `${update.state === "updating" ? "update" : "rollback"} cannot proceed`;
+  if (isUpdateBlocked(service)) return `${update.state === "updating" ? "update" : "rollback"} ${verdict.summary}`;
   // The service's tasks may have recovered, but the update is still paused.
   return update.state.endsWith("paused")
     ? causeTexts[update.state === "paused" ? "update-paused" : "rollback-paused"]

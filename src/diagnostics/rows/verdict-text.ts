@@ -5,7 +5,7 @@ import type { ServiceVerdict, VerdictCause } from "./types.ts";
 export const causeTexts: Record<VerdictCause, string> = {
   done: "is ready",
   starting: "is starting",
-  proving: "has yet to prove itself",
+  proving: "runs, and is watched for an early failure",
   completing: "has yet to complete",
   prerequisite: "waits for another service",
   blocked: "cannot proceed",
@@ -18,6 +18,13 @@ export const causeTexts: Record<VerdictCause, string> = {
   stopped: "has a task that ended and is not restarted",
   "job-failed": "its run failed",
 };
+
+/** The summaries of services that need nothing more, although no task of theirs runs. */
+export const idleTexts = {
+  empty: "has no replicas",
+  scheduled: "runs on its schedule",
+  manual: "runs on request",
+} as const;
 
 /** Describes the running tasks, such as "2 tasks of an earlier version (app:1)". */
 export function servingText({ serving }: Pick<ServiceVerdict, "serving">): string {

@@ -28,10 +28,11 @@ import {
   byAge,
 } from "../../swarm/manager/common/tasks.ts";
 import { hasWaitingText } from "../../swarm/specs/start-order.ts";
+import { stoppedText } from "../../swarm/status/names.ts";
 import { failingCheckOf } from "../../swarm/status/service-status.ts";
 import { familiarImage, taskImage } from "./image-name.ts";
 import type { JobView, ServiceVerdict, VerdictCause } from "./types.ts";
-import { causeTexts } from "./verdict-text.ts";
+import { causeTexts, idleTexts } from "./verdict-text.ts";
 import { storedRollout, trialMs } from "../../swarm/manager/deciding/orchestrator/rollouts/record.ts";
 
 /** Extra time for the leader to mark an update as completed after its monitor period has ended. */
@@ -51,6 +52,11 @@ const pending = (cause: VerdictCause, reason = ""): Judgement => ({
   cause,
   summary: causeTexts[cause],
   reason,
+});
+/** A wait may end by itself, as one for a job or for a node's answer does. */
+const blocked = (reason: string): Judgement => ({
+  ...pending("blocked", reason),
+  ...(reason.startsWith("waiting for") && { summary: "is waiting" }),
 });
 const failed = (cause: VerdictCause, task: Task | undefined, reason = task ? exitReason(task) : ""): Judgement => ({
   state: "failed",
@@ -142,7 +148,7 @@ const wasRolledBackByItself = (service: Service): boolean =>
 
 function judge(rollout: Rollout): Judgement {
   const { service, wanted, done } = rollout;
-  if (wanted === 0) return ready;
+  if (wanted === 0) return { ...ready, summary: idleTexts.empty };
   if (wasRolledBackByItself(service) && !isUpdatePaused(service)) {
     const failure = updateFailure("rolled-back", rollout);
     return isRollingBack(service) ? { ...failure, ...pending("rolling-back", failure.reason) } : failure;
@@ -211,10 +217,11 @@ function proof({ service, time, done }: Rollout): Judgement {
 function obstacle({ service, standing }: Rollout): Judgement {
   if (service.startHold !== "") return pending("prerequisite", service.startHold);
   if (isUpdateWaiting(service)) return pending("prerequisite", service.updateStatus?.message);
-  // A task keeps the text of a hold that has ended until the scheduler's next pass.
-  const live = standing.filter((task) => isDesiredRunning(task) && !isOver(task) && !hasWaitingText(task.status?.err));
+  // A task keeps the text of a hold or a stop that has ended until the scheduler's next pass.
+  const isStale = (text?: string) => hasWaitingText(text) || text === stoppedText;
+  const live = standing.filter((task) => isDesiredRunning(task) && !isOver(task) && !isStale(task.status?.err));
   const refusal = live.map(lackOfRoom).find(Boolean) ?? live.find(isRefused)?.status?.err;
-  if (refusal) return pending("blocked", refusal);
+  if (refusal) return blocked(refusal);
   const reasons = live.map(({ status, waitReason }) => status?.err || waitReason || failingCheckOf(status));
   return pending("starting", reasons.find(Boolean));
 }
@@ -223,8 +230,10 @@ function obstacle({ service, standing }: Rollout): Judgement {
 function jobVerdict(service: Service, tasks: readonly Task[], job: JobView): ServiceVerdict {
   const mode = service.spec?.mode;
   const run = job.active ?? job.last;
-  if (job.schedule !== "" || (hasNoReplicas(service.spec) && !recordOf(service)))
-    return { ...ready, done: 0, wanted: 0, serving: [] };
+  if (job.schedule !== "" || (hasNoReplicas(service.spec) && !recordOf(service))) {
+    const isScheduled = job.schedule !== "" && job.schedule !== "manual" && !job.suspended;
+    return { ...ready, summary: idleTexts[isScheduled ? "scheduled" : "manual"], done: 0, wanted: 0, serving: [] };
+  }
 
   const own = tasks.filter((task) => isOfCurrentRun(task, service)).sort(byAge);
   const attempts = own.filter((task) => hasAttemptFailed(task, service));
@@ -241,7 +250,7 @@ function jobVerdict(service: Service, tasks: readonly Task[], job: JobView): Ser
       case "stopped":
         return failed("job-failed", attempts.at(-1), run.reason);
       case "unschedulable":
-        return pending("blocked", run.reason);
+        return run.reason === stoppedText ? pending("completing") : blocked(run.reason);
       case "waiting":
         return pending("prerequisite", run.reason);
       default: {

@@ -6,10 +6,12 @@ export const MAX_SERVICE_BYTES = 100 * 2 ** 20;
 
 export const byEnd = (first: RetainedTask, second: RetainedTask): number => first.endedAt - second.endedAt;
 
-/** Oldest first, but the last task of each version after all others, so that a crash loop cannot displace it. */
+/** Oldest first, but each replica's last task of each version after all others, so that a crash loop cannot displace it. */
 export function evictionOrder<Task extends RetainedTask>(tasks: readonly Task[]): Task[] {
   const sorted = tasks.toSorted(byEnd);
-  const last = new Set(new Map(sorted.map((task) => [`${task.serviceId} ${task.version}`, task])).values());
+  const last = new Set(
+    new Map(sorted.map((task) => [`${task.serviceId} ${task.version} ${task.slot}`, task])).values(),
+  );
   return [...sorted.filter((task) => !last.has(task)), ...sorted.filter((task) => last.has(task))];
 }
 

@@ -154,12 +154,22 @@ export function completePools(
     const chosen = chooseSubnet(around.blocks, [...around.networks, ...around.hostRoutes, ...mine], family);
     if (!chosen) {
       throw notFound(
-        `could not find an available, non-overlapping IPv${family} address pool among the defaults to assign to the network`,
+        `could not find an available, non-overlapping IPv${family} address pool among the defaults to assign to the network` +
+          exhaustionText(around, family),
       );
     }
     add({ subnet: formatSubnet(chosen) });
   }
   return done;
+}
+
+/** Docker's message ends without a cause. A VPN's route often covers all pools. */
+function exhaustionText({ blocks, networks, hostRoutes }: TakenSubnets, family: 4 | 6): string {
+  const free = chooseSubnet(blocks, networks, family);
+  const route = free && hostRoutes.find((candidate) => overlaps(candidate, free));
+  const cause = route ? `this host's route to ${formatSubnet(route)} hides the free ones` : "none is free";
+  const pruning = route ? "" : "remove unused networks, ";
+  return `: ${cause}; ${pruning}give the network a subnet, or add a pool to the setting default-address-pools`;
 }
 
 function firstFree(pool: ParsedPool): bigint {

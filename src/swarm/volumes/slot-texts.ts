@@ -7,10 +7,11 @@ const defaultReasons: Partial<Record<SlotVolumeView["kind"], string>> = {
   anonymous: "database's VOLUME",
 };
 
-export function pinText({ pinnedBy }: StatefulSlotView, { pin, kind }: SlotVolumeView): string {
+export function pinText({ pinnedBy, isFromCompose }: StatefulSlotView, { pin, kind }: SlotVolumeView): string {
   if (kind === "anonymous" && pin === "none") return "not pinned: lost at a restart";
   const reason = pinnedBy.join() === "default" && defaultReasons[kind];
-  const by = `by ${pinnedBy.join(" and ")}${reason ? ` (${reason})` : ""}`;
+  const origins = pinnedBy.map((origin) => (origin === "label" && isFromCompose ? "skein deploy" : origin));
+  const by = `by ${origins.join(" and ")}${reason ? ` (${reason})` : ""}`;
   const texts = {
     none: "not pinned",
     pinned: by,

@@ -43,6 +43,8 @@ export interface StatefulSlotView {
   readonly task?: { readonly id: string; readonly state: string; readonly message: string };
   /** Empty if the service is not pinned. */
   readonly pinnedBy: readonly ("command" | "label" | "default")[];
+  /** `skein deploy` has created the service. It sets the pin's label, which the file need not have. */
+  readonly isFromCompose?: boolean;
   readonly volumes: readonly SlotVolumeView[];
 }
 

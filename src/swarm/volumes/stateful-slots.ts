@@ -12,6 +12,7 @@ import { nextTaskOf } from "../manager/deciding/orchestrator/tasks/task.ts";
 import { boundBy } from "../manager/deciding/data/pins/pins.ts";
 import { byAge, isDesiredRunning, isDrained, isGlobal, isJob, isLost, stateOf } from "../manager/common/tasks.ts";
 import { isHeldPin } from "../manager/deciding/data/moves/access-site.ts";
+import { isComposeService } from "../specs/compose-services.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../status/names.ts";
 import { taskError } from "../status/service-status.ts";
 import type { ControlApi } from "../types.ts";
@@ -120,6 +121,7 @@ function slotView(stored: StoredSlot, indexes: Indexes): StatefulSlotView | unde
     slot: Number(slot),
     ...(current && { task: { id: current.id, state: taskState(current, indexes.swarm), message: taskError(current) } }),
     pinnedBy: pinnedBy(service),
+    ...(isComposeService(service) && { isFromCompose: true }),
     volumes,
   };
 }

@@ -37,7 +37,7 @@ test("releases that cannot start stop nothing, and skein wait says why", async (
   assert.equal(crashed.code, 1);
   assert.match(
     crashed.stdout,
-    /Last lines of task \w+:\n {4}\[redacted\]\n {4}second\n {2}Serving now: 1 task of an earlier/,
+    /Last lines of task \w+:\n {4}\[redacted\]\n {4}second\n {2}Whole log: .*\n {2}Serving now: 1 task of an earlier/,
   );
   assert.equal(crashed.stdout.split("second").length, 2, "the output is printed once");
 

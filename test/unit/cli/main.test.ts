@@ -22,6 +22,15 @@ const volume = {
   oldCopies: [],
 };
 const slots = [{ name: "db.3", pinnedBy: ["label"], volumes: [volume] }];
+const verdict = (name: string, summary: string) => ({
+  id: name,
+  name,
+  summary,
+  state: "ready",
+  reason: "",
+  serving: [],
+});
+const waiting = { state: "pending", done: 0, wanted: 2, reason: "waiting for migrate (skein.after)" };
 const responses: Record<string, unknown> = {
   "/version": { Version: "28.0.0", GitCommit: "abc", Components: [{ Name: "Skein", Version: "9.9.9" }] },
   "/services/db": service("db", { Replicated: { Replicas: 1 } }),
@@ -35,6 +44,16 @@ const responses: Record<string, unknown> = {
   "/skein/v1/slots": { slots, unreachable: [{ node: "a", reason: "it is down" }] },
   "/skein/v1/services/db": { id: "db", name: "db", ports: [], networks: [], slots },
   "/skein/v1/status": { host: "a" },
+  "/skein/v1/verdicts/idle": {
+    services: [verdict("db", "has no replicas"), verdict("backup", "runs on its schedule")],
+  },
+  "/skein/v1/verdicts/failed": {
+    services: [
+      { ...verdict("web", "waits for another service"), ...waiting, serving: [{ tasks: 2, image: "app:1" }] },
+      { ...verdict("migrate", "its run failed"), state: "failed", failedTask: "t1" },
+    ],
+  },
+  "/skein/v1/tasks/t1/last-lines": { lastLines: ["code: 42"] },
   "/skein/v1/services/db/release": { released: [] },
   "/skein/v1/nodes/a/plan": { steps: [step], counts: { moves: 3 } },
   "/skein/v1/nodes/a/drain": {
@@ -72,9 +91,13 @@ after(() => {
   rmSync(dir, { recursive: true });
 });
 
-function skein(line: string) {
+function skein(line: string, variables = {}) {
   [posted.length, connections] = [0, 0];
-  const env = { PATH: `${dir}:${dirname(process.execPath)}:/usr/bin:/bin`, DOCKER_HOST: `${host}.unused` };
+  const env = {
+    PATH: `${dir}:${dirname(process.execPath)}:/usr/bin:/bin`,
+    DOCKER_HOST: `${host}.unused`,
+    ...variables,
+  };
   return runCommand([join(dir, "bin/skein"), ...line.split(" ")], { env });
 }
 
@@ -118,4 +141,21 @@ test("a drain over SSH logs in once, and prints JSON also when it fails", async 
   const { code, stdout, stderr } = await skein("-H ssh://127.0.0.1 node drain --json a");
   assert.match(stderr, /^db\.3: failed$/m);
   assert.deepEqual([code, JSON.parse(stdout).outcome, connections], [1, "failed", 1]);
+});
+
+test("a wait says what runs meanwhile, what does not run at the end, and where the whole log is", async () => {
+  const idle = await skein(`-H ${host} wait idle`);
+  assert.deepEqual([idle.code, idle.stdout], [0, "db: has no replicas\nidle is deployed, with no replicas of db\n"]);
+  const { stdout } = await skein(`-H ${host} wait failed`);
+  assert.match(stdout, /^web: waits for another service \(0\/2 updated, 2 running\): waiting for migrate\n/);
+  assert.match(stdout, /code: 42\n {2}Whole log: docker service logs t1\n/);
+});
+
+test("only a command that changes something names the context that it uses", async () => {
+  const context = JSON.stringify({ Name: "prod", Endpoints: { docker: { Host: host } } });
+  writeFileSync(join(dir, "docker"), `#!/bin/sh\necho '${context}'\n`, { mode: 0o755 });
+  const variables = { DOCKER_HOST: "", DOCKER_CONTEXT: "prod" };
+  assert.partialDeepStrictEqual(await skein("status --json", variables), { code: 0, stderr: "" });
+  assert.match((await skein("job stop db", variables)).stderr, /using the Docker context "prod"/);
+  rmSync(join(dir, "docker"));
 });

@@ -5,6 +5,7 @@
 import type { RaftMembership } from "#proto/docker/swarmkit/raftmember_pb.js";
 import type { Managers } from "#proto/skein/swarm/managers_pb.js";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
+import { nodeNameOf } from "../../status/names.ts";
 import type { Handlers } from "../../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../../base/log.ts";
 import { probeTcp } from "../../../base/net/tcp-probe.ts";
@@ -89,7 +90,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     probe: probeTcp,
   });
   const broker = new LogBroker(store, authority, clock);
-  const tunnels = new NodeTunnelBroker(authority, clock);
+  const tunnels = new NodeTunnelBroker(authority, clock, (id) => nodeNameOf(store.view.get("node", id)) || id);
   const stopWatching = store.onCommit((changes) => {
     for (const lost of changes.map(lostBy)) if (lost !== undefined) tunnels.disconnect(lost);
   });

@@ -259,3 +259,20 @@ test("a release that its trial holds back names the way forward", async (t) => {
   assert.match((await world.wait()).heldBack ?? "", command);
   assert.match(world.finding()?.why ?? "", command);
 });
+
+test("a summary claims no readiness without a task, and no dead end for a service that was only stopped", async (t) => {
+  const world = await swarm(t);
+  await world.create("empty", 0, running("app"));
+  await world.create("nightly", 1, { ...running("script"), ...job }, { "skein.schedule": "0 3 1 1 *" });
+  await world.create("restore", 1, { ...running("script"), ...job }, { "skein.schedule": "manual" });
+  const web = await world.create("web", 1, running("app"));
+  await world.run(20_000);
+  await world.control.stopService(web.id);
+  await world.run(20_000);
+  assert.deepEqual(
+    listVerdicts(world.control, "shop", world.clock.now()).services.map(({ summary }) => summary),
+    ["has no replicas", "runs on its schedule", "runs on request", "stopped"],
+  );
+  await world.control.startService(web.id);
+  assert.equal(listVerdicts(world.control, "web", world.clock.now()).services[0]?.summary, "is starting");
+});

@@ -155,6 +155,13 @@ test("a crash loop displaces neither the last task of an earlier version nor ano
   assert.equal(readdirSync(it.dir).length, 6);
 });
 
+test("a crash loop displaces the last task of no replica", async () => {
+  await using it = testStore(60 * KIB);
+  for (const slot of [1, 2, 3]) await it.remove(`good${slot}`, { "": ["x"] }, { slot });
+  for (let crash = 10; crash < 20; crash++) await it.remove(`crash${crash}`, { "": ["x"] }, { version: "2" });
+  assert.deepEqual(it.tasks(), ["crash18", "crash19", "good1", "good2", "good3"]);
+});
+
 test("a log that is too large loses its oldest lines", async () => {
   await using it = testStore(60 * KIB);
   const filler = (letter: string) => [letter.repeat(19 * KIB)];

@@ -167,6 +167,10 @@ test("invalid pools are refused with Docker's messages", () => {
   );
   assert.throws(
     () => completePools([], both, around(["172.16.0.0/12", "192.168.0.0/16"])),
-    /could not find an available, non-overlapping IPv4 address pool/,
+    /could not find an available, non-overlapping IPv4 address pool.*none is free.*default-address-pools/,
+  );
+  assert.throws(
+    () => completePools([], both, around([], ["0.0.0.0/1", "128.0.0.0/1"])),
+    /this host's route to 128\.0\.0\.0\/1 hides the free ones.*default-address-pools/,
   );
 });

@@ -5,15 +5,19 @@ import type { Reader } from "../../../store/memory.ts";
 import { rpcError } from "../../common/errors.ts";
 import { isSkeinNode } from "../../common/tasks.ts";
 import { knownSchemaVersion, schemaObstacle } from "../../../specs/schema-version.ts";
+import { nodeNameOf } from "../../../status/names.ts";
 
 export function checkPromotable(node: Node, view: Reader): void {
   const obstacle = isSkeinNode(node) && schemaObstacle(knownSchemaVersion(node), view);
   if (obstacle)
-    throw rpcError("FailedPrecondition", `node ${node.id} cannot be promoted until it is upgraded: ${obstacle}`);
+    throw rpcError(
+      "FailedPrecondition",
+      `node ${nodeNameOf(node)} cannot be promoted until it is upgraded: ${obstacle}`,
+    );
   if (isSkeinNode(node)) return;
   throw rpcError(
     "FailedPrecondition",
-    `node ${node.id} cannot be promoted: this swarm is managed by Skein, whose managers keep their state in etcd, and the node runs another engine`,
+    `node ${nodeNameOf(node)} cannot be promoted: this swarm is managed by Skein, whose managers keep their state in etcd, and the node runs another engine`,
   );
 }
 

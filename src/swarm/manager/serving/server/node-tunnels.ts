@@ -29,11 +29,13 @@ interface Waiting {
 export class NodeTunnelBroker {
   readonly #authorizer: Authorizer;
   readonly #clock: Clock;
+  readonly #nameOf: (nodeId: string) => string;
   readonly #listeners = new Map<string, AsyncQueue<Ring>>();
   readonly #waiting = new Map<string, Waiting>();
   readonly #open = new Map<string, Set<Duplex>>();
 
-  constructor(authority: Authorizer, clock: Clock) {
+  constructor(authority: Authorizer, clock: Clock, nameOf = (nodeId: string) => nodeId) {
+    this.#nameOf = nameOf;
     this.#authorizer = authority;
     this.#clock = clock;
   }
@@ -47,10 +49,12 @@ export class NodeTunnelBroker {
   call(nodeId: string): Promise<Duplex> {
     const listener = this.#listeners.get(nodeId);
     if (!listener)
-      return Promise.reject(unavailable(`node ${nodeId} is unreachable: it is down or runs another engine`));
+      return Promise.reject(
+        unavailable(`node ${this.#nameOf(nodeId)} is unreachable: it is down or runs another engine`),
+      );
     const open = this.#open.get(nodeId) ?? new Set();
     if (open.size >= MAX_PER_HOST)
-      return Promise.reject(unavailable(`node ${nodeId} already has ${open.size} open requests`));
+      return Promise.reject(unavailable(`node ${this.#nameOf(nodeId)} already has ${open.size} open requests`));
     const [mine, theirs] = connectionPair();
     this.#open.set(nodeId, open.add(mine));
     mine.once("close", () => {
@@ -63,7 +67,7 @@ export class NodeTunnelBroker {
       const cancel = this.#clock.after(CONNECT_TIMEOUT_MS, () => {
         this.#waiting.delete(id);
         mine.destroy();
-        reject(unavailable(`node ${nodeId} did not respond`));
+        reject(unavailable(`node ${this.#nameOf(nodeId)} did not respond`));
       });
       const answered = () => {
         cancel();
