@@ -74,7 +74,7 @@ export function topCommand(): Command {
     .action(async (name: string = "", flags: TopFlags) => {
       const isLive = flags.since === undefined;
       if (isLive && flags.until !== undefined) throw invalid("--until needs --since");
-      const target = engineOf(flags);
+      const target = engineOf(flags, "read");
       if (flags.json) return void printJson(await readReport(target, name, flags));
       const read = async () => topText(await readReport(target, name, flags), flags.sort, isLive);
       if (isLive && process.stdout.isTTY) await showLive(await read(), read);

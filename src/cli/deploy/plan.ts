@@ -19,6 +19,7 @@ import { deployedMounts } from "./translate/paths.ts";
 import { firstReplicaVolume } from "./translate/replica-volumes.ts";
 
 type ComparedService = Compared<PlanView>;
+export type NamedNodes = { readonly nodes: readonly { readonly id: string; readonly name: string }[] };
 type ServicePort = DeployedService["Endpoint"]["Ports"][number];
 
 /** A service that is stopped while the `jobs` write to its data. */
@@ -182,13 +183,13 @@ function consequenceLines(service: ComparedService, plan: DeployPlan): string[] 
 export function servicePlanLines(
   service: ComparedService,
   isDeployed: boolean,
-  deploy: Pick<DeployPlan, "networks" | "started" | "completing"> & { readonly swarm?: Pick<SwarmSurvey, "nodes"> },
+  deploy: Pick<DeployPlan, "networks" | "started" | "completing"> & { readonly swarm: NamedNodes },
 ): string[] {
   const { networks, started, completing, swarm } = deploy;
   const { name, before, after, changed, plan } = service;
   const title = `${isJobSpec(after) ? "job" : "service"} ${name}`;
   if (!before) return [planRow("create", `${title} (${deployedSpec(after, "").TaskTemplate.ContainerSpec.Image})`)];
-  const named = [...networks, ...(swarm?.nodes ?? []).map((node) => ({ Id: node.id, Name: node.name }))];
+  const named = [...networks, ...swarm.nodes.map((node) => ({ Id: node.id, Name: node.name }))];
   const withNames = (line: string) => named.reduce((text, { Id, Name }) => text.replaceAll(Id, Name), line);
   const image = service.newImage && (changed || plan) ? [`new image: ${service.newImage}`] : [];
   const changes = [...specChanges(before, after).map(withNames), ...image].map(planDetail);

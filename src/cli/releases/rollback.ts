@@ -1,6 +1,7 @@
 /** The steps of `skein rollback`. The managers plan and apply it, because they have the release's specs. */
 import { type EngineAddress, formatAddress } from "../../base/engine-client.ts";
 import { invalid } from "../../base/errors.ts";
+import { list, str, struct } from "../../base/go-json.ts";
 import { domainsOf } from "../../base/net/https-labels.ts";
 import { shellWord } from "../../base/quoting.ts";
 import { loadStack, previewRollback, type RunningStack } from "../../base/stacks/running.ts";
@@ -8,7 +9,8 @@ import { type RollbackChoice, type RollbackPlan, releaseResultText, undecidedTex
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import { printDomains } from "../deploy/domains.ts";
 import { deployedSpec } from "../deploy/translate/inputs.ts";
-import { asText, planDetail, planRow, publishLines, servicePlanLines } from "../deploy/plan.ts";
+import { readDecoded } from "../deploy/survey.ts";
+import { asText, type NamedNodes, planDetail, planRow, publishLines, servicePlanLines } from "../deploy/plan.ts";
 import { writeStdout } from "../output.ts";
 import type { WaitFlags } from "../wait.ts";
 import { CommandLock, planAgain } from "./command-lock.ts";
@@ -20,13 +22,15 @@ export interface RollbackFlags extends WaitFlags {
   readonly yes?: boolean;
 }
 
-function rollbackLines(plan: RollbackPlan<PlanView>, networks: RunningStack["networks"]): string[] {
+const nodeList = list(struct({ ID: str, Description: struct({ Hostname: str }) }));
+
+function rollbackLines(plan: RollbackPlan<PlanView>, networks: RunningStack["networks"], swarm: NamedNodes): string[] {
   const { number } = plan.target;
   const jobs = plan.jobsSince.join(", ");
   return [
     ...plan.contents.map(({ kind, name }) => planRow("restore", `${kind} ${name}`)),
     ...plan.services.flatMap((service) => [
-      ...servicePlanLines(service, false, { networks, started: [], completing: [] }),
+      ...servicePlanLines(service, false, { networks, swarm, started: [], completing: [] }),
       ...service.warnings.map((warning) => planDetail(`warning: ${warning}`)),
     ]),
     ...publishLines(plan.services),
@@ -74,10 +78,12 @@ export async function rollBackStack(target: EngineAddress, stack: string, given:
   while (true) {
     // A waiting deploy is taken over only once the plan is accepted.
     if (!flags.dryRun) await lock.awaitTurn("probe");
-    const [plan, { networks }] = await Promise.all([
+    const [plan, { networks }, listed] = await Promise.all([
       previewRollback<PlanView>(target, stack, given),
       loadStack(target, stack),
+      readDecoded(target, "/nodes", nodeList),
     ]);
+    const nodes = listed.map(({ ID, Description }) => ({ id: ID, name: Description.Hostname || ID }));
     refuseUndecided(stack, plan, given);
     const { number, at, user, commit } = plan.target;
     const origin = [localMinute(at), user, commit && `commit ${commit}`, releaseResultText(plan.target)];
@@ -85,7 +91,7 @@ export async function rollBackStack(target: EngineAddress, stack: string, given:
       `Stack: ${stack} (${formatAddress(target)})`,
       `Back to release ${number}: ${origin.filter(Boolean).join(", ")}`,
     ];
-    writeStdout(asText([...heading, "", ...rollbackLines(plan, networks), ""]));
+    writeStdout(asText([...heading, "", ...rollbackLines(plan, networks, { nodes }), ""]));
     if (plan.services.length + plan.started.length + plan.cancelled.length === 0)
       return void writeStdout("Nothing needs to change.\n");
     if (flags.dryRun) return;
