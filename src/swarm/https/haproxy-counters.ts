@@ -42,7 +42,7 @@ export interface ProxyCounters {
 export function parseCounters(text: string): ProxyCounters {
   const worker = /^Pid: (\d+)$/m.exec(text)?.[1];
   if (!worker || !text.includes("# table: requests")) throw new Error("HAProxy did not return its counters");
-  const entries = text.matchAll(/ key=(([\w.-]+):\d+\/([\w.*-]+)) .*gpc0=(\d+) gpc1=(\d+) gpc2=(\d+)/g);
+  const entries = text.matchAll(/ key=(([\w.-]+):[\d-]+\/([\w.*-]+)) .*gpc0=(\d+) gpc1=(\d+) gpc2=(\d+)/g);
   const routes = entries.map(([, key = "", service = "", domain = "", ...counts]) => {
     const [requests = 0, errors = 0, responseMs = 0] = counts.map(Number);
     return [key, { service, domain, requests, errors, responseMs }] as const;

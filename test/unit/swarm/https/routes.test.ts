@@ -11,6 +11,7 @@ import { httpsText } from "../../../../src/cli/https.ts";
 import { httpsFindings } from "../../../../src/diagnostics/health/https-findings.ts";
 import { taskImage } from "../../../../src/diagnostics/rows/image-name.ts";
 import { taskPolicy } from "../../../../src/engine/swarm/attachments.ts";
+import { parseCounters } from "../../../../src/swarm/https/haproxy-counters.ts";
 import { httpsWarnings } from "../../../../src/swarm/https/warnings.ts";
 import { AssignmentSet } from "../../../../src/swarm/manager/serving/dispatcher/assignments.ts";
 import { versionOf } from "../../../../src/swarm/store/objects.ts";
@@ -167,4 +168,10 @@ test("a release that changes the port leaves the previous version's tasks theirs
   assert.deepEqual(await release("broken", 9090), { admitted: [9090, 3000], tried: [9090, 3000] });
   assert.deepEqual(await release("app:2", 8080), { admitted: [8080], tried: [8080] });
   assert.deepEqual(await release("app:2", 4180), { admitted: [4180], tried: [4180] }, "a label alone applies at once");
+});
+
+test("the requests of a route with two ports are counted", () => {
+  const entry = `0x1: key=web:8080-3000/${A} use=0 gpc0=7 gpc1=1 gpc2=20`;
+  const { routes } = parseCounters(`Pid: 8\n# table: requests\n${entry}\n`);
+  assert.deepEqual([...routes.values()], [{ service: "web", domain: A, requests: 7, errors: 1, responseMs: 20 }]);
 });
