@@ -34,6 +34,7 @@ const expectedCallers: Record<string, string[]> = {
   "Nodes/Readmit": anyone,
   "Nodes/ProbeJoin": anyone,
   "Nodes/ReportDuplicate": nodes,
+  "Managers/Withdraw": nodes,
   Dispatcher: nodes,
   LogBroker: nodes,
   ResourceAllocator: nodes,

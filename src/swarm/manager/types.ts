@@ -35,6 +35,8 @@ export interface ManagerOptions {
   readonly bootstrap?: BootstrapOptions;
   /** The managers ("host:port") to join through if this one is not a member yet. */
   readonly remotes?: () => readonly string[];
+  /** Called with the reason each time those managers refuse this one, which keeps trying. */
+  readonly onJoinRefusal?: ((reason: string) => void) | undefined;
   /** Aborts a start that is waiting for other managers. */
   readonly signal?: AbortSignal;
   /** Whether gossip suspects a host; undefined if gossip does not know it. */

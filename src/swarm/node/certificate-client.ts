@@ -70,6 +70,8 @@ export interface CertificateRequest extends Common {
   /** The join token. It is empty for a renewal. */
   readonly token: string;
   readonly availability?: NodeSpec_Availability;
+  /** The signing request and its key. By default they are generated. */
+  readonly csr?: { readonly csrPem: string; readonly keyPem: string };
   /** Called if the swarm admits only hosts on which WireGuard works. Throws if it does not. */
   probeWireguard?(channel: Channel): Promise<void>;
   /** The address of any manager. */
@@ -82,9 +84,9 @@ export interface CertificateRequest extends Common {
   submit?(channel: Channel, csr: Uint8Array, call: CallOptions): Promise<string>;
 }
 
-/** Generates a key and obtains a certificate for it. There is no overall timeout. */
+/** Obtains a certificate. There is no overall timeout. */
 export async function requestCertificate(request: CertificateRequest): Promise<IssuedCertificate> {
-  const { csrPem, keyPem } = await createCsr();
+  const { csrPem, keyPem } = request.csr ?? (await createCsr());
   const csr = Buffer.from(csrPem);
   const { signal } = request;
   const nodeId = await withRetries("failed to submit the certificate request", request, async () => {

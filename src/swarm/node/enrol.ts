@@ -1,18 +1,21 @@
-/** Exchanges a join token for a certificate, with retries. */
+/** Exchanges a join token for a certificate, with retries, and gives it back after a failed join. */
 
+import { Managers } from "#proto/skein/swarm/managers_pb.js";
 import { SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { Backoff } from "../../base/time/backoff.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import { retryOnError } from "../../base/time/repeat.ts";
+import { createCsr } from "../ca/certificates.ts";
 import { anonymousConnection } from "../ca/transport.ts";
-import { downloadRoot, requestCertificate } from "./certificate-client.ts";
+import { type CertificateRequest, downloadRoot, requestCertificate } from "./certificate-client.ts";
 import { NodeIdentity } from "./identity.ts";
 import { type JoinProbeOptions, probeJoin } from "./join-probe.ts";
 import { type StoredNode, writeState } from "./state-file.ts";
 
 /** The backoff between attempts to join. */
 const joinBackoff = { firstMs: 200, maxMs: 30_000 };
+const WITHDRAW_MS = 6_000;
 
 export interface EnrolOptions {
   readonly executor: JoinProbeOptions["executor"];
@@ -21,7 +24,7 @@ export interface EnrolOptions {
   readonly random: () => number;
   readonly signal: AbortSignal;
   /** Whether the current failure should not be retried. */
-  giveUp(): boolean;
+  giveUp(error: unknown): boolean;
   onFailure(error: unknown): void;
 }
 
@@ -31,18 +34,27 @@ export async function enrol(
   state: StoredNode,
   options: EnrolOptions,
 ): Promise<{ identity: NodeIdentity; state: StoredNode }> {
-  const { clock, log, signal } = options;
   writeState(stateDir, state);
+  // The managers recognize a repeated attempt by its signing request.
+  const csr = await createCsr();
+  const isPermanent = (error: unknown) =>
+    error instanceof SkeinError && (error.code === "invalid" || error.code === "notImplemented");
+  const giveUp = (error: unknown) => isPermanent(error) || options.giveUp(error);
+  return retryJoin(() => once(stateDir, state, csr, options), { ...options, giveUp });
+}
+
+/** Repeats one step of a join until it succeeds. */
+export function retryJoin<T>(step: () => Promise<T>, options: EnrolOptions): Promise<T> {
+  const { clock, log, signal } = options;
   const backoff = new Backoff(clock, joinBackoff);
-  return retryOnError(() => once(stateDir, state, options), {
+  return retryOnError(step, {
     clock,
     delayMs: () => backoff.next(),
     signal,
     shouldRetry(error) {
       signal.throwIfAborted();
       options.onFailure(error);
-      const isPermanent = error instanceof SkeinError && (error.code === "invalid" || error.code === "notImplemented");
-      return !isPermanent && !options.giveUp();
+      return !options.giveUp(error);
     },
     onRetry: (error) => log.warn("failed to join the swarm; retrying", { error }),
   });
@@ -51,6 +63,7 @@ export async function enrol(
 async function once(
   stateDir: string,
   state: StoredNode,
+  csr: NonNullable<CertificateRequest["csr"]>,
   { clock, executor, log, random, signal }: EnrolOptions,
 ): Promise<{ identity: NodeIdentity; state: StoredNode }> {
   const { join } = state;
@@ -65,6 +78,7 @@ async function once(
   const issued = await requestCertificate({
     rootPem,
     token,
+    csr,
     availability: join.availability,
     probeWireguard: (channel) => probeJoin(channel, state, { executor, clock, signal }),
     managerAddr: pick,
@@ -77,6 +91,24 @@ async function once(
   const joined = { ...withoutJoin(state), manager: identity.isManager };
   writeState(stateDir, joined);
   return { identity, state: joined };
+}
+
+/** Asks the managers to remove the node of an unfinished join, if this host has got its certificate. Never throws. */
+export async function withdrawNode(stateDir: string, state: StoredNode | undefined, log: Logger): Promise<void> {
+  try {
+    const identity = NodeIdentity.read(stateDir);
+    if (!identity || !state) return;
+    const requests = state.remotes.map(({ addr }) => {
+      const channel = identity.connect(addr);
+      return channel
+        .client(Managers)
+        .withdraw({}, { timeoutMs: WITHDRAW_MS })
+        .finally(() => channel.close());
+    });
+    await Promise.any(requests);
+  } catch (error) {
+    log.warn("failed to withdraw this node; it stays listed until docker node rm", { error });
+  }
 }
 
 /** The state of a node that has received its certificate. */

@@ -7,6 +7,7 @@ import type { SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { IssuanceStatus_State, NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { Managers } from "#proto/skein/swarm/managers_pb.js";
+import { messageOf } from "../../base/errors.ts";
 import { type Channel, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { Backoff } from "../../base/time/backoff.ts";
@@ -22,7 +23,7 @@ import { requestCertificate } from "./certificate-client.ts";
 import type { NodeIdentity } from "./identity.ts";
 import { findManager, searchCandidates } from "./manager-search.ts";
 import type { HostAddresses } from "./own-address.ts";
-import { stopLeftoverEtcd } from "./own-manager.ts";
+import { type ManagerStart, stopLeftoverEtcd } from "./own-manager.ts";
 import { Reachability } from "./reachability.ts";
 import { Renewer } from "./renewal.ts";
 
@@ -40,8 +41,8 @@ export interface MemberOptions {
   readonly selfSigned?: { readonly at: number; readonly notAfter: number } | undefined;
   /** This node's manager, if it has one. The caller has already started it. */
   readonly manager?: Manager | undefined;
-  /** Starts the manager of a promoted node, which joins through `remotes`. */
-  startManager(remotes: () => readonly string[], signal: AbortSignal): Promise<Manager>;
+  /** Starts the manager of a promoted node. */
+  startManager(start: ManagerStart): Promise<Manager>;
   /** Called when this node's role changes, so that it can be persisted. */
   onRole(manager: Manager | undefined): void;
   readonly executor: Executor;
@@ -57,6 +58,8 @@ export class SwarmMember implements AsyncDisposable {
   readonly identity: NodeIdentity;
   readonly remotes: Remotes;
   readonly reachability: Reachability;
+  /** Why the last attempt to start this node's manager failed, while the attempts continue. */
+  startFailure: string | undefined;
   #options: MemberOptions;
   #renewer: Renewer;
   #certificateState = IssuanceStatus_State.UNKNOWN;
@@ -343,12 +346,12 @@ export class SwarmMember implements AsyncDisposable {
   }
 
   /**
-   * Handles a node that was demoted and promoted again before it saw the demotion. Its certificate is still right, but
-   * the others have removed its etcd member, so it must join with a new one.
+   * Handles a node that was demoted and promoted again before it saw the demotion, or whose learner made way for
+   * another. Its certificate is still right, but the others have removed its etcd member, so it must join with a new one.
    */
   async #rejoin(): Promise<void> {
     if (!this.#manager?.removed() || !this.identity.isManager) return;
-    this.#options.log.info("this node was demoted and promoted again");
+    this.#options.log.info("the other managers have removed this node's etcd member; joining them again");
     await this.#stopManager();
     await this.#followCertificate();
     if (!this.#manager) this.#options.onRole(undefined);
@@ -403,10 +406,16 @@ export class SwarmMember implements AsyncDisposable {
     const own = this.identity.nodeId;
     const remotes = () => this.remotes.peers().flatMap(({ addr, nodeId }) => (nodeId === own ? [] : [addr]));
     const backoff = new Backoff(clock, { firstMs: 500, maxMs: 10_000 });
+    const showFailure = (reason: string | undefined) => {
+      this.startFailure = reason;
+    };
+    using undo = new DisposableStack();
+    undo.adopt(undefined, showFailure);
     while (!signal.aborted && this.#role !== NodeRole.WORKER) {
       try {
-        return await startManager(remotes, signal);
+        return await startManager({ remotes, signal, onJoinRefusal: showFailure });
       } catch (error) {
+        showFailure(messageOf(error));
         log.error("failed to start this node's manager; retrying", { error });
         await backoff.wait(signal).catch(() => {});
       }

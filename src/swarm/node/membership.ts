@@ -309,13 +309,12 @@ export class Membership {
   async startMember(
     identity: NodeIdentity,
     state: StoredNode,
-    how: { restored: boolean; init?: ManagerStart["init"]; signal?: AbortSignal },
+    how: { restored: boolean } & Omit<ManagerStart, "remotes">,
   ): Promise<SwarmMember> {
     const { clock, executor, log, random, stateDir } = this.#options;
     this.state = state;
     const remotes = () => state.remotes.map(({ addr }) => addr);
-    const { init, signal } = how;
-    const manager = state.manager ? await this.#startManager(state, { init, remotes, signal }) : undefined;
+    const manager = state.manager ? await this.#startManager(state, { ...how, remotes }) : undefined;
     if (how.signal?.aborted) {
       await manager?.close();
       throw how.signal.reason;
@@ -328,7 +327,7 @@ export class Membership {
       hostAddresses: this.#options.hostAddresses,
       selfSigned: state.selfSigned,
       manager,
-      startManager: (known, given) => this.#startManager(this.state ?? state, { remotes: known, signal: given }),
+      startManager: (start) => this.#startManager(this.state ?? state, start),
       onRole: (current) => this.#onRole(member, current),
       executor,
       clock,
@@ -393,8 +392,8 @@ export class Membership {
     }
   }
 
-  /** Stops the member and deletes its state. */
-  async abandon(): Promise<void> {
+  /** Stops the member and deletes its state. `docker info` then shows the warning. */
+  async abandon(warning?: string): Promise<void> {
     const phase = this.phase;
     if (phase.kind === "member") await phase.member.close();
     const { executor, log, stateDir } = this.#options;
@@ -412,7 +411,7 @@ export class Membership {
     await executor
       .left?.()
       .catch((error) => log.error("left the swarm, but failed to remove some networks or containers", { error }));
-    this.set(inactive);
+    this.set({ kind: "inactive", error: "", warning });
   }
 }
 

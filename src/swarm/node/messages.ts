@@ -82,6 +82,10 @@ export const joinTimeout = () =>
     'Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the "docker info" command to see the current swarm status of your node.',
   );
 
+export const joinFailed = (reason: string) => `this host failed to join the swarm: ${reason}`;
+
+export const promotionWaits = (reason: string) => `This node's manager has not started yet, and keeps trying: ${reason}`;
+
 export const locked = () =>
   unavailable(
     'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.',

@@ -13,10 +13,11 @@ import { forgetUnlockKey, Locked, unlockKeys } from "../ca/files.ts";
 import { parseToken } from "../ca/token.ts";
 import { readSuccessor, supersededData } from "../manager/membership/split-brain/superseded.ts";
 import { hasManagerData } from "../manager/types.ts";
+import { hasEtcdData } from "../store/etcd/supervisor.ts";
 import type { ControlApi, Executor, InitRequest, JoinRequest, LocalNode, SwarmNode } from "../types.ts";
 import { provenMove, withReachableAddress } from "./address-test.ts";
 import { sourceAddressTo } from "./addresses.ts";
-import { enrol } from "./enrol.ts";
+import { type EnrolOptions, enrol, retryJoin, withdrawNode } from "./enrol.ts";
 import { NodeIdentity } from "./identity.ts";
 import { LEAVE_MS, limited, Membership, type MembershipOptions } from "./membership.ts";
 import type { SwarmMember } from "./member.ts";
@@ -263,6 +264,7 @@ class HostNode implements SwarmNode {
       if (phase.kind === "pending") {
         phase.abort.abort(new Error("the node is leaving the swarm"));
         await phase.done.catch(() => {});
+        await withdrawNode(this.#options.stateDir, membership.state, log);
       }
       if (phase.kind === "member") {
         const { agent, manager } = phase.member;
@@ -395,38 +397,43 @@ class HostNode implements SwarmNode {
 
   /**
    * Joins in the background and returns a promise for the result. As in dockerd, a failure while the user is still
-   * waiting undoes the join; later failures are retried.
+   * waiting undoes the join; later failures are retried. So is that of a manager with an etcd member, which the others'
+   * quorum may already need.
    */
   #startJoin(state: StoredNode, retryFromStart: boolean): Promise<void> {
     const { clock, log, random, stateDir } = this.#options;
     const abort = new AbortController();
     const phase: Phase & { kind: "pending" } = { kind: "pending", abort, error: "", done: Promise.resolve() };
     this.#membership.state = state;
+    const began = clock.steady();
+    const isAwaited = () => !retryFromStart && clock.steady() - began < REGISTRATION_MS;
+    const options: EnrolOptions = {
+      executor: this.#options.executor,
+      clock,
+      log,
+      random,
+      signal: abort.signal,
+      giveUp: () => isAwaited() && !hasEtcdData(stateDir),
+      onFailure: (error) => {
+        phase.error = messageOf(error);
+        this.#membership.set(phase);
+      },
+    };
     const join = async () => {
-      const began = clock.steady();
-      const enrolled = await enrol(stateDir, state, {
-        executor: this.#options.executor,
-        clock,
-        log,
-        random,
-        signal: abort.signal,
-        giveUp: () => !retryFromStart && clock.steady() - began < REGISTRATION_MS,
-        onFailure: (error) => {
-          phase.error = messageOf(error);
-          if (this.#membership.phase === phase) this.#membership.set(phase);
-        },
-      });
+      const enrolled = await enrol(stateDir, state, options);
       this.#membership.state = enrolled.state;
       const tested = await withReachableAddress(enrolled.identity, enrolled.state, this.#options);
       if (tested !== enrolled.state) this.#membership.persist(tested);
-      return this.#membership.startMember(enrolled.identity, tested, { restored: false, signal: abort.signal });
+      const how = { restored: false, signal: abort.signal, onJoinRefusal: options.onFailure };
+      return retryJoin(() => this.#membership.startMember(enrolled.identity, tested, how), options);
     };
     const done = join().then(
       (member) => member.agent.registered,
       async (error) => {
         if (!abort.signal.aborted) {
           log.warn("failed to join the swarm", { error });
-          await this.#membership.abandon();
+          await withdrawNode(stateDir, this.#membership.state, log);
+          await this.#membership.abandon(isAwaited() ? undefined : messages.joinFailed(messageOf(error)));
         }
         throw error;
       },

@@ -4,7 +4,7 @@ import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.j
 import type { Logger } from "../../base/log.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import type { StoreCopyOptions } from "../manager/membership/store/store-copy.ts";
-import type { BootstrapCluster, BootstrapOptions, Manager, StartManager } from "../manager/types.ts";
+import type { BootstrapCluster, BootstrapOptions, Manager, ManagerOptions, StartManager } from "../manager/types.ts";
 import { stopOrphanedEtcd } from "../store/etcd/orphans.ts";
 import type { Executor, InitRequest } from "../types.ts";
 import type { StoredNode } from "./state-file.ts";
@@ -46,6 +46,7 @@ export interface ManagerStart {
   readonly init?: (InitRequest & Pick<BootstrapOptions, "keys">) | undefined;
   /** The managers to join through, as "host:port". */
   readonly remotes: () => readonly string[];
+  readonly onJoinRefusal?: ManagerOptions["onJoinRefusal"];
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -53,13 +54,14 @@ export interface ManagerStart {
 export function startOwnManager(
   { clock, executor, log, managers, stateDir }: ManagerParts,
   { advertiseAddr, listenAddr }: StoredNode,
-  { init, remotes, signal }: ManagerStart,
+  { init, onJoinRefusal, remotes, signal }: ManagerStart,
 ): Promise<Manager> {
   return managers.startManager({
     stateDir,
     listenAddr,
     advertiseAddr,
     remotes,
+    onJoinRefusal,
     log,
     clock,
     ...(init ? { bootstrap: { ...init, clusterSpec: init.spec } } : {}),

@@ -10,8 +10,8 @@ import type { StoredNode } from "./state-file.ts";
 const DEFAULT_DATA_PATH_PORT = 4789;
 
 export type Phase =
-  /** Not in a swarm or, with an error, in one that cannot be restored. */
-  | { readonly kind: "inactive"; readonly error: string }
+  /** Not in a swarm or, with an error, in one that cannot be restored. `warning` says why a join has ended. */
+  | { readonly kind: "inactive"; readonly error: string; readonly warning?: string | undefined }
   /** A manager whose keys are encrypted, waiting for the unlock key. */
   | { readonly kind: "locked" }
   /** A join or restart is running in the background. */
@@ -37,6 +37,7 @@ export function localNode(phase: Phase, state: StoredNode | undefined, nowMs: nu
     isManager: member?.manager !== undefined,
     preparing: state?.manager === true && phase.kind === "inactive" && phase.error === "",
     error: errorOf(phase, nowMs),
+    ...(phase.kind === "inactive" && phase.warning !== undefined && { warning: phase.warning }),
     remoteManagers: member?.remotes.peers() ?? [],
     ...(member?.reachability.problem && { unreachable: member.reachability.problem }),
     ...(state?.autoAddress && state.localAddrs?.includes(nodeAddr) === false && { isNatDetected: true }),
@@ -65,6 +66,7 @@ function errorOf(phase: Phase, nowMs: number): string {
   if (phase.member.identity.expired(nowMs)) return messages.certificatesExpired().message;
   const trouble = phase.member.manager?.trouble?.();
   if (trouble) return trouble.message;
+  if (phase.member.startFailure) return messages.promotionWaits(phase.member.startFailure);
   const { lastError } = phase.member.agent;
   return phase.settled || lastError === undefined ? "" : messageOf(lastError);
 }

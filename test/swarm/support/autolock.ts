@@ -59,5 +59,5 @@ export async function checkRoleChanges(host: NodeProcess, manager: NodeProcess, 
   await eventually("it is promoted", async () => (await stored()).role === NodeRole.MANAGER);
   await host.restart();
   await assertRole("a demotion and a promotion while it was down", true);
-  assert.match((await host.ask<string[]>("log")).join(), /demoted and promoted again/);
+  assert.match((await host.ask<string[]>("log")).join(), /removed this node's etcd member/);
 }

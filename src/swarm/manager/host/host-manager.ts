@@ -1,7 +1,6 @@
 /** Assembles a manager from the parts in this folder, and decides the order in which they start and stop. */
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { type SkeinError, unavailable } from "../../../base/errors.ts";
-import { sleep } from "../../../base/time/clock.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { ControlApi } from "../../types.ts";
@@ -123,14 +122,12 @@ export class HostManager implements Manager {
       return await this.#replica.stopOrphan();
     }
     const opened = this.#openStore();
-    if (!this.#replica.isRestart) return await opened;
-    const waiting = new AbortController();
-    opened.then(
-      () => waiting.abort(),
-      () => waiting.abort(),
-    );
-    await Promise.race([opened, sleep(clock, RESTART_TIMEOUT_MS, waiting.signal).catch(() => {})]);
-    waiting.abort();
+    // The store of a removed member never opens. Its node then starts another manager, which joins again.
+    const waited = Promise.withResolvers<void>();
+    using undo = new DisposableStack();
+    undo.defer(this.onChange(() => this.removed() && waited.resolve()));
+    if (this.#replica.isRestart) undo.defer(clock.after(RESTART_TIMEOUT_MS, waited.resolve));
+    await Promise.race([opened, waited.promise]);
     opened.catch((error) => this.#lifetime.fail(error));
   }
 

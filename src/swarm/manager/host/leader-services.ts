@@ -198,6 +198,18 @@ function managerHandlers(
       await membership.leave(authority.require(context, managersOnly).cn, context.signal);
       return {};
     },
+    checkMember: async (_request, context) => ({
+      isMissing: await membership.isMissing(authority.require(context, managersOnly).cn),
+    }),
+    withdraw: async (_request, context) => {
+      const { cn } = authority.require(context, anyNode);
+      if (store.view.get("node", cn)?.description) {
+        throw new GrpcError(status.FAILED_PRECONDITION, `node ${cn} has completed its join`);
+      }
+      await membership.leave(cn, context.signal);
+      await control.removeNode(cn, true);
+      return {};
+    },
     write: async (request) => {
       // An empty method is a probe: a promoted node checks whether its managers are Docker's before it has a manager
       // certificate.

@@ -1,11 +1,14 @@
 /** A manager's replica of the store: how its etcd member is created, joined, forced into a new cluster or rebuilt. */
+import { existsSync, mkdirSync, rmSync } from "node:fs";
+import { join as joinPath } from "node:path";
 import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
 import { unavailable } from "../../../base/errors.ts";
+import { syncDirectory, writeFileAtomic } from "../../../base/storage/file.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
 import type { EtcdClient } from "../../store/etcd/client.ts";
 import { etcdDir } from "../../store/etcd/supervisor.ts";
 import type { Reader } from "../../store/memory.ts";
-import { requestJoin } from "../membership/leadership/join.ts";
+import { requestJoin, untilDisplaced } from "../membership/leadership/join.ts";
 import { MemberRebuild } from "../membership/store/rebuild.ts";
 import type { ForkRecord } from "../membership/split-brain/fork-record.ts";
 import type { OpenStore, StoreMember, StoreMemberOptions } from "../membership/store/store-member.ts";
@@ -25,7 +28,7 @@ export interface EtcdDependencies {
   createMember(options: Omit<StoreMemberOptions, "etcdBinary">): Member;
 }
 
-type Options = Pick<ManagerOptions, "stateDir" | "bootstrap" | "remotes" | "clock" | "log">;
+type Options = Pick<ManagerOptions, "stateDir" | "bootstrap" | "remotes" | "onJoinRefusal" | "clock" | "log">;
 type Callbacks = Pick<StoreMemberOptions, "fence" | "onLead" | "onRemoved" | "onOutdated" | "onLeaderChange">;
 
 interface Dependencies {
@@ -110,6 +113,7 @@ export class StoreReplica {
     closing.throwIfAborted();
     const forces = forks.isPending;
     this.#member = this.#createMember(callbacks, forces, join);
+    using _ = forces ? undefined : this.#watchLearner(callbacks.onRemoved);
     // A forced new cluster gets no peers. While etcd replays its log it would contact the former members under its old
     // ID, even if this is a copy of a manager that is still running.
     const opened = await this.#member.open(forces ? [] : peers.nodes, closing).catch((error) => {
@@ -117,6 +121,10 @@ export class StoreReplica {
       if (bootstrap) forks.setPending(false);
       throw error;
     });
+    if (existsSync(this.#joiningFile)) {
+      rmSync(this.#joiningFile);
+      syncDirectory(etcdDir(this.#options.stateDir));
+    }
     const refusal = newerSchemaRefusal(opened.store.view);
     if (refusal) throw unavailable(refusal);
     if (forces) forks.record(opened.store, nodeId);
@@ -171,21 +179,47 @@ export class StoreReplica {
     await this.#member?.close();
   }
 
+  /** Exists from a join until the store has opened. Until then, this member has no data that the others lack. */
+  get #joiningFile(): string {
+    return joinPath(etcdDir(this.#options.stateDir), "joining");
+  }
+
+  /** Reports the removal of a member that is still joining, until the result is disposed. */
+  #watchLearner(onRemoved: () => void): Disposable | undefined {
+    if (!existsSync(this.#joiningFile)) return undefined;
+    const { clock, log } = this.#options;
+    const { closing, peers, transport } = this.#dependencies;
+    const done = new AbortController();
+    const signal = AbortSignal.any([closing, done.signal]);
+    const remotes = () => peers.others().map(({ addr }) => addr);
+    untilDisplaced({ remotes, connect: transport.connect, clock, signal }).then(
+      () => {
+        if (signal.aborted) return;
+        log.warn("this manager's etcd member was removed before it had caught up");
+        onRemoved();
+      },
+      () => {},
+    );
+    return { [Symbol.dispose]: () => done.abort() };
+  }
+
   /** Returns the node ids of the members, including this one. */
   async #join(): Promise<string[]> {
     const { closing, etcd, keys, peers } = this.#dependencies;
     // Check the etcd version first, so that the others do not add a member that can never start.
     await etcd.checkVersion();
-    const join = await this.#requestJoin(() => this.#options.remotes?.() ?? [], closing);
+    const join = await this.#requestJoin(() => this.#options.remotes?.() ?? [], closing, this.#options.onJoinRefusal);
     keys.onJoined(join);
     peers.onJoined(join.members);
+    mkdirSync(etcdDir(this.#options.stateDir), { recursive: true, mode: 0o700 });
+    writeFileAtomic(this.#joiningFile, "");
     return join.members.map(({ nodeId }) => nodeId);
   }
 
-  #requestJoin(remotes: () => readonly string[], signal: AbortSignal) {
+  #requestJoin(remotes: () => readonly string[], signal: AbortSignal, onRefusal?: Options["onJoinRefusal"]) {
     const { clock, log } = this.#options;
     const { advertisedAddr, connect } = this.#dependencies.transport;
-    return requestJoin({ addr: advertisedAddr, remotes, connect, clock, log, signal });
+    return requestJoin({ addr: advertisedAddr, remotes, connect, clock, log, signal, onRefusal });
   }
 
   #createMember(callbacks: Callbacks, forceNewCluster: boolean, join: string[] | undefined): Member {

@@ -164,7 +164,8 @@ export class EtcdSupervisor {
 
   /**
    * Adopts the etcd left by a crash, or starts one; resolves when its client port is open. An existing member that
-   * fails to start is retried in the background instead, so that the manager stays up to report the `failure`.
+   * fails to start is retried in the background instead, so that the manager stays up to report the `failure`. A
+   * joining member may take any time to open its port, because the others have added it already.
    */
   static async start(options: EtcdOptions): Promise<EtcdSupervisor> {
     const supervisor = new EtcdSupervisor(options);
@@ -490,6 +491,7 @@ export class EtcdSupervisor {
       if (this.#over || (this.#running && (await acceptsConnections(this.#running.clientPort)))) return;
       await sleep(clock, 10);
     }
+    if (this.#options.join && this.pid !== undefined) return;
     throw unavailable(
       `etcd did not become ready within ${READY_TIMEOUT_MS / 1000} s, see ${join(this.#dir, "etcd.log")}`,
     );

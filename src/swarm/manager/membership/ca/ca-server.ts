@@ -198,9 +198,25 @@ export class CaServer {
       certificate: { csr, cn: id, role, status: { state: PENDING } },
       VXLANUDPPort: this.#cluster()?.VXLANUDPPort ?? 0,
     });
-    await this.#store.update((tx) => tx.create("node", node));
-    this.#log.info("node is joining", { node: id, role: role === NodeRole.MANAGER ? "manager" : "worker" });
-    return { nodeId: id, nodeMembership: membership };
+    const nodeId = await this.#store.update((tx) => {
+      // A host repeats a request whose response was late. A second node would stay in the list without a host.
+      const earlier = tx
+        .all("node")
+        .find(
+          ({ certificate, description }) =>
+            !description && certificate?.role === role && Buffer.compare(certificate.csr, csr) === 0,
+        );
+      if (!earlier) tx.create("node", node);
+      else if (earlier.certificate?.status?.state === FAILED) {
+        tx.update("node", {
+          ...earlier,
+          certificate: create(CertificateSchema, { csr, cn: earlier.id, role, status: { state: PENDING } }),
+        });
+      }
+      return earlier?.id ?? id;
+    });
+    this.#log.info("node is joining", { node: nodeId, role: role === NodeRole.MANAGER ? "manager" : "worker" });
+    return { nodeId, nodeMembership: membership };
   }
 
   #change(nodeId: string, signal: AbortSignal): Promise<void> {

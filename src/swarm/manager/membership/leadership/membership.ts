@@ -23,8 +23,11 @@ const TICK_MS = 1_000;
 const ALONE_MS = 30_000;
 /** The interval while a membership change is in progress. */
 const BUSY_MS = 100;
-/** A learner that has not been promoted after this long is removed when another manager joins. */
-const LEARNER_TIMEOUT_MS = 20_000;
+/**
+ * etcd allows one learner, so one that has not been promoted after this long is removed when another manager joins. It
+ * then joins again. Each removal doubles the time, so that slow learners do not displace each other forever.
+ */
+const learnerTimeoutMs = { first: 20_000, max: 640_000 };
 
 export interface MembershipReconcilerOptions {
   readonly store: ObjectStore;
@@ -53,6 +56,7 @@ export class MembershipReconciler {
   readonly #probes: Probes;
   readonly #learners = new Map<bigint, number>();
   readonly #stopWatching: () => void;
+  #learnerTimeoutMs = learnerTimeoutMs.first;
   #probing: Promise<void> | undefined;
   #closed = false;
 
@@ -103,7 +107,10 @@ export class MembershipReconciler {
       );
     }
     for (const [id, since] of this.#learners) {
-      if (clock.steady() - since > LEARNER_TIMEOUT_MS) await members.remove(id);
+      if (clock.steady() - since <= this.#learnerTimeoutMs) continue;
+      await members.remove(id);
+      this.#learners.delete(id);
+      this.#learnerTimeoutMs = Math.min(2 * this.#learnerTimeoutMs, learnerTimeoutMs.max);
     }
     const list = await members.add(nodeId);
     const own = list.find((member) => member.nodeId === nodeId);
@@ -119,6 +126,13 @@ export class MembershipReconciler {
     log.info("manager is joining", { node: nodeId, addr });
     this.#loop.mark();
     return list;
+  }
+
+  /** Whether the node should be a manager, but has no member. */
+  async isMissing(nodeId: string): Promise<boolean> {
+    const { members, store } = this.#options;
+    const hasMember = (await members.list()).some((member) => member.nodeId === nodeId);
+    return !hasMember && store.view.get("node", nodeId)?.spec?.desiredRole === NodeRole.MANAGER;
   }
 
   /** The managers, other than `except`, whose etcd works right now. The periodic probes can be seconds behind. */
@@ -171,6 +185,8 @@ export class MembershipReconciler {
       case "promoteMember":
         try {
           await members.promote(step.member.id);
+          this.#learners.delete(step.member.id);
+          this.#learnerTimeoutMs = learnerTimeoutMs.first;
           log.info("promoted an etcd learner to a voting member", { node: step.member.nodeId });
         } catch (error) {
           log.debug("etcd learner has not caught up yet", { node: step.member.nodeId, error });

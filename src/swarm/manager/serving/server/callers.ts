@@ -69,6 +69,8 @@ export const routedServices = {
     leave: ({ node }) => (node ? "nodes" : "managers"),
     // An empty method is a probe, which writes nothing.
     write: ({ method }) => (method === "" ? "nodes" : "managers"),
+    checkMember: "managers",
+    withdraw: "nodes",
   }),
   hosts: withCallers(Hosts, { listen: "nodes", answer: "nodes", call: "managers" }),
 };

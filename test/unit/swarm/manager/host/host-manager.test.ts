@@ -7,21 +7,26 @@ import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { nullLogger } from "../../../../../src/base/log.ts";
+import { writeFileAtomic } from "../../../../../src/base/storage/file.ts";
 import { VirtualClock } from "../../../../../src/base/time/virtual-clock.ts";
 import { readCredentials } from "../../../../../src/swarm/ca/files.ts";
 import { bootstrapCluster } from "../../../../../src/swarm/manager/membership/bootstrap.ts";
 import { HostManager } from "../../../../../src/swarm/manager/host/host-manager.ts";
+import { AddressBook } from "../../../../../src/swarm/manager/membership/leadership/address-book.ts";
 import type { StoreMemberOptions } from "../../../../../src/swarm/manager/membership/store/store-member.ts";
 import { SCHEMA_VERSION } from "../../../../../src/swarm/specs/schema-version.ts";
 import { ObjectTables } from "../../../../../src/swarm/store/memory.ts";
 
-/** Its etcd never finds a quorum. */
-async function restarted(t: TestContext) {
+/** Its etcd never finds a quorum, and the leader says that it has no member. */
+async function restarted(t: TestContext, { isJoining = false } = {}) {
   const opening = Promise.withResolvers<unknown>();
   const steps: string[] = [];
   const stateDir = mkdtempSync(join(tmpdir(), "skein-host-manager-"));
   t.after(() => rmSync(stateDir, { recursive: true }));
   await bootstrapCluster(stateDir);
+  new AddressBook(stateDir).set({ leader: "192.0.2.2:2377" });
+  if (isJoining) writeFileAtomic(join(stateDir, "etcd", "joining"), "");
+  const connect = () => ({ client: () => ({ checkMember: async () => ({ isMissing: true }) }), close() {} });
   const clock = new VirtualClock(Date.now());
   const seen = { changes: 0, member: undefined as unknown as StoreMemberOptions };
   const createMember = (options: StoreMemberOptions) => {
@@ -36,7 +41,7 @@ async function restarted(t: TestContext) {
   const manager = new HostManager(
     { stateDir, clock, log: nullLogger, listenAddr: "192.0.2.1:2377", advertiseAddr: "192.0.2.1:2377" },
     readCredentials(stateDir) as never,
-    { openPort, etcd: { hadData: true, createMember } } as never,
+    { openPort, connect, etcd: { hadData: true, createMember } } as never,
   );
   manager.onChange(() => seen.changes++);
   await Promise.all([manager.start(), clock.advanceAsync(4_001)]);
@@ -47,6 +52,10 @@ test("a manager without a quorum starts, and refuses requests", async (t) => {
   const { manager } = await restarted(t);
   assert.deepEqual([manager.serves(), manager.removed(), manager.trouble()], [false, false, undefined]);
   assert.throws(() => manager.control, /does not have a leader/);
+});
+
+test("a learner that the leader has removed counts as removed, unlike a member that has served", async (t) => {
+  for (const isJoining of [true, false]) assert.equal((await restarted(t, { isJoining })).manager.removed(), isJoining);
 });
 
 test("a member that is outdated or removed changes the manager's state, and its listeners learn of it", async (t) => {
