@@ -11,6 +11,7 @@ import { DurableFiles } from "../base/storage/durable-files.ts";
 import { readFileIfAny, replaceFile, TEMPORARY_SUFFIX, writeFileAtomic } from "../base/storage/file.ts";
 import { parseDocument } from "../base/storage/storage-versions.ts";
 import { type Logger, nullLogger } from "../base/log.ts";
+import type { NodeRemoval } from "../base/net/removed-node.ts";
 import type { StackEntry, StackTable } from "../base/net/stack-names.ts";
 import { type UnreadableRecord, unreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { NetworkState, SandboxState } from "./state.ts";
@@ -164,6 +165,8 @@ const wireguardHosts = z.array(
   z.object({ publicKey: z.string(), port: z.number(), address: z.string(), seen: z.string() }),
 );
 
+const removedNodes = z.array(z.object({ nodeId: z.string(), addr: z.string(), expiresAt: z.number() }));
+
 const stack = z.object({
   name: z.string(),
   services: z.array(
@@ -204,6 +207,7 @@ export class NetworkStore {
   readonly #cluster: string;
   readonly #forwarding: string;
   readonly #wireguard: string;
+  readonly #removedNodes: string;
   readonly #learned: string;
   readonly #log: Logger;
   readonly #files = new DurableFiles();
@@ -217,6 +221,7 @@ export class NetworkStore {
     this.#cluster = join(dir, "cluster.json");
     this.#forwarding = join(dir, "forwarding.json");
     this.#wireguard = join(dir, "wireguard.json");
+    this.#removedNodes = join(dir, "removed-nodes.json");
     this.#learned = join(dir, "learned-addresses.json");
     this.#log = log;
     mkdirSync(this.#networks, { recursive: true, mode: 0o700 });
@@ -279,6 +284,15 @@ export class NetworkStore {
   saveWireguardHosts(hosts: readonly WireguardHost[] | undefined): void {
     if (hosts) replaceFile(this.#wireguard, JSON.stringify(hosts));
     else rmSync(this.#wireguard, { force: true });
+  }
+
+  removedNodes(): NodeRemoval[] {
+    return this.#parse(this.#removedNodes, removedNodes) ?? [];
+  }
+
+  saveRemovedNodes(removals: readonly NodeRemoval[]): void {
+    if (removals.length > 0) writeFileAtomic(this.#removedNodes, JSON.stringify(removals));
+    else rmSync(this.#removedNodes, { force: true });
   }
 
   /** Returns the services of the tasks' stacks, as the managers last sent them. */

@@ -71,3 +71,11 @@ test("the statistics of services", (t) => {
   assert.deepEqual(store.read(30_000_001, 30_000_002, ""), expected);
   assert.deepEqual(store.read(30_000_000, 30_000_060, "shop"), expected);
 });
+
+test("the removed nodes", () => {
+  const dir = mkdtempSync(join(tmpdir(), "removed-nodes-"));
+  after(() => removeTree(dir));
+  const fixture = join(FIXTURES, "removed-nodes-1.json");
+  cpSync(fixture, join(dir, "removed-nodes.json"));
+  assert.deepEqual(new NetworkStore(dir, nullLogger).removedNodes(), JSON.parse(readFileSync(fixture, "utf8")));
+});
