@@ -97,8 +97,9 @@ class Node implements Gossip {
       onMessage: (payload, peer) => this.#messages.emit({ payload, peer }),
     });
     const { name, port } = { name: this.name, port: transport.port };
+    const meta = Buffer.from(options.nodeId ?? "");
     this.#list = new Memberlist(
-      { name, advertiseAddress, advertisePort: port, config, transport, clock, random, keyring, counters, log },
+      { name, meta, advertiseAddress, advertisePort: port, config, transport, clock, random, keyring, counters, log },
       this.#db,
     );
     this.#bootstrap = new Bootstrap({

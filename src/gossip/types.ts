@@ -84,6 +84,8 @@ export interface NodeEvent {
   readonly kind: "join" | "alive" | "suspect" | "failed" | "left" | "replaced";
   readonly name: string;
   readonly address: string;
+  /** With "join": its `GossipOptions.nodeId`, if it has announced one. */
+  readonly nodeId?: string;
 }
 
 /** A member's state, for diagnostics. */
@@ -156,6 +158,8 @@ export interface GossipOptions {
   /** Makes packets smaller than usual, to fit this MTU. */
   readonly mtu?: number | undefined;
   readonly keys: GossipKey[];
+  /** The swarm node's ID. It is announced as memberlist's metadata, which Docker's nodes pass on. */
+  readonly nodeId?: string;
   readonly log: Logger;
   readonly clock?: Clock;
   readonly transport?: Transport;

@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { notFound } from "../base/errors.ts";
+import type { NodeRemoval } from "../base/net/removed-node.ts";
 import type { StackChange } from "../base/net/stack-names.ts";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
@@ -375,10 +376,10 @@ class Controller implements NetworkController {
     if (!isDeepStrictEqual(sandbox.resolver, resolver)) this.#core.store.saveSandbox(sandbox);
   }
 
-  async startCluster(cluster: ClusterNetworking): Promise<void> {
+  async startCluster(cluster: ClusterNetworking, nodeId = ""): Promise<void> {
     await this.#parts.networks.ensureGatewayBridge();
     const before = this.#core.cluster;
-    await this.#parts.cluster.start(cluster);
+    await this.#parts.cluster.start(cluster, nodeId);
     this.#gossipMayRun();
     await this.#parts.siblingDevices.follow();
     await this.#parts.overlays.bringUpAll();
@@ -403,6 +404,14 @@ class Controller implements NetworkController {
     this.#parts.acknowledgements.attach();
     this.#parts.liveness.attach();
     this.#parts.dataPaths.attach();
+  }
+
+  setRemovedNodes(removals: readonly NodeRemoval[]): void {
+    this.#parts.cluster.setRemovals(removals);
+  }
+
+  removedNodes(): readonly NodeRemoval[] {
+    return this.#parts.cluster.removals;
   }
 
   setManagers(hosts: string[]): void {

@@ -85,13 +85,13 @@ export class Propagation {
     return next.done;
   }
 
-  /** Called when gossip finds a new host. Adds it to the VXLAN filter before its records arrive. */
-  hostCame(): void {
+  /** Updates the VXLAN filter: for a new host before its records arrive, and for a removed one. */
+  hostsChanged(): void {
     const { core, datapath } = this.#parts;
     if (!datapath.tunnelsChanged()) return;
     core
       .settle(["host"], "tables")
-      .catch((error) => core.log.error("failed to add a new host to the VXLAN filter", { error: messageOf(error) }));
+      .catch((error) => core.log.error("failed to update the hosts of the VXLAN filter", { error: messageOf(error) }));
   }
 
   /** Returns the state of a remote endpoint in the local kernel tables, or undefined before their first load. */

@@ -6,6 +6,7 @@
 import type { Emitter } from "../base/async.ts";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { PublishOptions } from "../base/net/publish-labels.ts";
+import type { NodeRemoval } from "../base/net/removed-node.ts";
 import type { StackChange, StackMember } from "../base/net/stack-names.ts";
 import type { FlowBatch, FlowSample } from "../base/policy/flows.ts";
 import type { Workload } from "../base/policy/identity.ts";
@@ -374,12 +375,15 @@ export interface NetworkController extends AsyncDisposable {
 
   /**
    * Joins the swarm's network. Gossip starts as soon as the keys are known. If the addresses changed, gossip and the
-   * tunnels move to the new ones, and containers keep their endpoints.
+   * tunnels move to the new ones, and containers keep their endpoints. Gossip announces `nodeId`.
    */
-  startCluster(cluster: ClusterNetworking): Promise<void>;
+  startCluster(cluster: ClusterNetworking, nodeId?: string): Promise<void>;
   /** Returns the argument of the last `startCluster` call, even if the daemon has restarted since. */
   cluster(): ClusterNetworking | undefined;
   setKeys(keys: { gossip: GossipKey[]; ipsec: GossipKey[] }): Promise<void>;
+  /** Stores the nodes whose records and overlay packets are ignored. If this node is among them, all others' are. */
+  setRemovedNodes(removals: readonly NodeRemoval[]): void;
+  removedNodes(): readonly NodeRemoval[];
   /** Sets the swarm's WireGuard hosts; undefined if the managers do not distribute them. */
   setWireguardHosts(hosts: readonly WireguardHost[] | undefined): Promise<void>;
   /**

@@ -71,7 +71,7 @@ export function assembleParts(core: Core) {
         }),
       );
     },
-    () => propagation.hostCame(),
+    () => propagation.hostsChanged(),
   );
   const outsideNames = new OutsideNames(core);
   const names = new SandboxDns(core, cluster, outsideNames);

@@ -38,6 +38,7 @@ import type {
   PortConfig,
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
+import type { NodeRemoval } from "../base/net/removed-node.ts";
 import type { StackChange } from "../base/net/stack-names.ts";
 import type { InternalSecret } from "./store/internal-secrets.ts";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
@@ -63,6 +64,9 @@ export interface Executor {
   setNetworkKeys(keys: EncryptionKey[]): Promise<void>;
   /** Receives the hosts' WireGuard keys whenever they change, or undefined if the managers send none. */
   setWireguardHosts?(hosts: WireguardHosts | undefined): Promise<void>;
+  /** Receives and stores the removed nodes whenever they change. If this node is among them, it serves no other's ports. */
+  setRemovedNodes?(removals: readonly NodeRemoval[]): void;
+  removedNodes?(): readonly NodeRemoval[];
   /** Receives the services of the tasks' stacks, before those tasks. `isComplete` replaces all earlier ones. */
   updateStacks?(changes: readonly StackChange[], isComplete: boolean): void;
   /** Why this host cannot use WireGuard, if it cannot. */
@@ -254,7 +258,7 @@ export interface LocalNode {
    */
   readonly preparing?: boolean;
   readonly error: string;
-  /** For `docker info`: addresses of the node that the host has lost. */
+  /** For `docker info`: what needs attention although the node works, such as an address that the host has lost. */
   readonly warning?: string;
   readonly unreachable?: UnreachableAddress;
   /** `nodeAddr` was chosen at the join because NAT maps it to this host. */

@@ -33,6 +33,7 @@ const expectedCallers: Record<string, string[]> = {
   NodeCA: anyone,
   "Nodes/Readmit": anyone,
   "Nodes/ProbeJoin": anyone,
+  "Nodes/CheckRemoval": anyone,
   "Nodes/ReportDuplicate": nodes,
   "Managers/Withdraw": nodes,
   Dispatcher: nodes,

@@ -151,6 +151,7 @@ function swarmFacts(control: ControlApi): SwarmFacts {
     moves: control.cluster().volumeMoves,
     pins: control.pins(),
     schemaVersion: control.cluster().schemaVersion,
+    blacklistedCertificates: control.cluster().blacklistedCertificates,
     undeliveredAlerts: alertFindings(control),
     rootExpiresAt: validity(control.cluster().rootCa?.caCert)?.notAfter,
     certificates: new Map(issued),

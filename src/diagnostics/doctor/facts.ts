@@ -3,7 +3,15 @@
  * `GET /skein/v1/doctor/facts`.
  */
 import * as z from "zod";
-import type { Network, Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type {
+  Cluster,
+  Network,
+  Node,
+  Service,
+  Task,
+  VolumeMove,
+  VolumePin,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import type { ProbeChannel } from "../../base/net/port-probe.ts";
 import type { NodeFailure } from "../../engine/swarm/node-query.ts";
 import { nestedVolumeList, writtenAnonymousVolume } from "../../swarm/calls/check-calls.ts";
@@ -191,6 +199,7 @@ export interface SwarmFacts {
   readonly moves?: readonly VolumeMove[];
   readonly pins?: readonly VolumePin[];
   readonly schemaVersion: number;
+  readonly blacklistedCertificates?: Cluster["blacklistedCertificates"];
   readonly undeliveredAlerts?: readonly Finding[];
   readonly https?: HttpsStatus;
   readonly siteErrors?: readonly Finding[];

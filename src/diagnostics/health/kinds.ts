@@ -54,6 +54,11 @@ export const trackedKinds = {
     "bad",
     "On the copy, run `docker swarm leave --force`, which deletes its task containers and swarm state, and join it as a new node.",
   ),
+  "node-removed": kind(
+    "nodes",
+    "warn",
+    "Shut that host down, or copy what you need from it and run `docker swarm leave --force` there, which deletes its task containers and swarm state.",
+  ),
   "node-unfit": kind(
     "nodes",
     "warn",

@@ -8,6 +8,7 @@ import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
 import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/status/conditions.ts";
 import { isDuplicateText } from "../../swarm/status/duplicates.ts";
 import { nameOf } from "../../swarm/status/names.ts";
+import { returnedHosts } from "../../swarm/status/removal.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { nodeRow, type ServiceState, serviceState } from "../rows/rows.ts";
 import type { VolumeRecords } from "../rows/service-data.ts";
@@ -47,7 +48,7 @@ export const storeFindings = (warnings: readonly string[]): Finding[] =>
   );
 
 export type SwarmSnapshot = Pick<ControlApi, "nodes" | "node" | "services" | "tasks" | "networks"> & {
-  cluster(): Pick<Cluster, "schemaVersion">;
+  cluster(): Pick<Cluster, "schemaVersion"> & Partial<Pick<Cluster, "blacklistedCertificates">>;
 };
 
 export function serviceStates(
@@ -76,6 +77,12 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
       const what = node.status?.message ?? "";
       return isDuplicateText(what) ? finding("node-duplicate", subjectOf(node), { what, key: "duplicate" }) : [];
     }),
+    ...returnedHosts(swarm.cluster()).map(({ nodeId, name, addr }) =>
+      finding("node-removed", theSwarm, {
+        what: `${name} was removed from the swarm, but its host is running at ${addr} and has not left`,
+        key: `removed/${nodeId}`,
+      }),
+    ),
     ...(managers > 0 && managers % 2 === 0 ? [finding("managers-even", theSwarm, { what: even, key: "even" })] : []),
     ...Object.entries(unfit).flatMap(([key, what]) => (what ? finding("node-unfit", theSwarm, { what, key }) : [])),
     // A host's own report of disk pressure has the same finding ID, so the problem is listed once.

@@ -8,6 +8,7 @@ import { Mutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { PortProbeReply, PortProbeRequest } from "../../base/net/port-probe.ts";
+import type { NodeRemoval } from "../../base/net/removed-node.ts";
 import type { StackChange } from "../../base/net/stack-names.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import type { GossipKey } from "../../gossip/types.ts";
@@ -140,7 +141,7 @@ export class HostExecutor implements Executor {
   configure(node: Node): Promise<void> {
     this.#isManager = node.managerStatus !== undefined;
     return this.#mutex.run(async () => {
-      await this.#joinCluster(node.VXLANUDPPort || 4789);
+      await this.#joinCluster(node.id, node.VXLANUDPPort || 4789);
       await this.#options.networks.configure(node);
     });
   }
@@ -155,6 +156,14 @@ export class HostExecutor implements Executor {
   setWireguardHosts(update: WireguardHosts | undefined): Promise<void> {
     const hosts = update?.hosts.map(({ publicKey, port, address, seen }) => ({ publicKey, port, address, seen }));
     return this.#options.engine.network.setWireguardHosts(hosts);
+  }
+
+  setRemovedNodes(removals: readonly NodeRemoval[]): void {
+    this.#options.engine.network.setRemovedNodes(removals);
+  }
+
+  removedNodes(): readonly NodeRemoval[] {
+    return this.#options.engine.network.removedNodes();
   }
 
   updateStacks(changes: readonly StackChange[], isComplete: boolean): void {
@@ -206,14 +215,14 @@ export class HostExecutor implements Executor {
     });
   }
 
-  async #joinCluster(dataPathPort: number): Promise<void> {
+  async #joinCluster(nodeId: string, dataPathPort: number): Promise<void> {
     const { engine, log, place } = this.#options;
     const here = place();
     if (!here) throw new Error("this node's address in the swarm is not known yet");
     const cluster: ClusterNetworking = { ...here, dataPathPort };
     if (this.#cluster && sameCluster(this.#cluster, cluster)) return;
     if (this.#cluster) log.info("this node's cluster network addresses changed", { from: this.#cluster, to: cluster });
-    await engine.network.startCluster(cluster);
+    await engine.network.startCluster(cluster, nodeId);
     this.#cluster = cluster;
     engine.network.setManagers(this.#managers);
     await this.#applyKeys();
@@ -234,6 +243,7 @@ export class HostExecutor implements Executor {
         this.#cluster = undefined;
         await this.#options.engine.network.stopCluster();
       }
+      this.setRemovedNodes([]);
       await this.#options.engine.containers.leaveSwarm();
       // Keep the exemptions unless the swarm ends with this node, because its pinned services wait for it to rejoin.
       if (wasLastManager) this.#options.engine.pruneExemptions.set({ volumes: [], images: [] });

@@ -64,10 +64,10 @@ export class Memberlist {
 
   /** Begins to listen, probe and gossip. */
   start(): void {
-    const { transport, clock, random, config } = this.#options;
+    const { transport, clock, random, config, meta = new Uint8Array() } = this.#options;
     const addr = addressBytes(this.#options.advertiseAddress);
     const port = this.#options.advertisePort;
-    this.#perform(this.#state.start({ addr, port, meta: new Uint8Array(), vsn: config.vsn }, clock.now()));
+    this.#perform(this.#state.start({ addr, port, meta, vsn: config.vsn }, clock.now()));
     transport.onPacket((packet, address, from) => this.#onPacket(packet, address, from));
     transport.onStream((stream, address) => {
       this.#streams.accept(stream, address);

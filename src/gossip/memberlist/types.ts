@@ -28,6 +28,7 @@ export interface Delegate {
 
 export interface MemberlistOptions {
   readonly name: string;
+  readonly meta?: Uint8Array;
   readonly advertiseAddress: string;
   readonly advertisePort: number;
   readonly config: MemberlistConfig;

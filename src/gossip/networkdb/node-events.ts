@@ -50,7 +50,8 @@ export class NodeEventHandler {
       this.#replaced.add(former.name);
       this.#gone(former.name, "left", "replaced");
     }
-    options.onNode({ kind: "join", name, address });
+    const nodeId = Buffer.from(member.meta).toString();
+    options.onNode({ kind: "join", name, address, ...(nodeId && { nodeId }) });
     this.#explained(name);
     if (!before) return;
     // The node was declared dead and its networks and entries were dropped, possibly without its knowledge, so sync

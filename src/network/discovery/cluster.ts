@@ -7,6 +7,7 @@ import { isDeepStrictEqual } from "node:util";
 import { memoizeLast } from "../../base/collections/memo.ts";
 import { messageOf } from "../../base/errors.ts";
 import { plainIp } from "../../base/net/address.ts";
+import type { NodeRemoval } from "../../base/net/removed-node.ts";
 import { probeTcp } from "../../base/net/tcp-probe.ts";
 import { createGossip } from "../../gossip/gossip.ts";
 import { type KeyId, keyIds } from "../../gossip/keys.ts";
@@ -27,6 +28,7 @@ import { OwnRecords } from "./own-records.ts";
 import { localParticipants, localStarting, standIns, startsOn, withIpv6 } from "./participants.ts";
 import { type ReceivedRecord, RecordCache } from "./record-cache.ts";
 import { CLOSED_TABLE, ENDPOINT_TABLE, type Participant, PEER_TABLE, STARTING_TABLE } from "./records.ts";
+import { RemovedHosts } from "./removed-hosts.ts";
 import { StaleRecords } from "./stale-records.ts";
 import { SupersededTasks } from "./superseded.ts";
 import { SuspectedHosts } from "./suspected-hosts.ts";
@@ -53,6 +55,7 @@ export class GossipCluster {
   readonly #lastResort: LastResort;
   readonly #superseded = new Map<string, SupersededTasks>();
   readonly #cache: RecordCache;
+  readonly #removed = new RemovedHosts();
   /** The records that this node announces. */
   readonly own: OwnRecords;
   #gossip: Gossip | undefined;
@@ -64,13 +67,13 @@ export class GossipCluster {
    */
   #cachedSeeds = new Set<string>();
 
-  readonly #onJoin: () => void;
+  readonly #onMembers: () => void;
 
-  /** `onChange` is called when a network's DNS records, backends or peers change, and `onJoin` when a host joins. */
-  constructor(core: Core, onChange: OnChange, onJoin: () => void) {
+  /** `onChange` is called when a network's DNS records, backends or peers change, and `onMembers` when `members` may have. */
+  constructor(core: Core, onChange: OnChange, onMembers: () => void) {
     this.#core = core;
     this.#changes = new ChangeBatches(core.clock, onChange);
-    this.#onJoin = onJoin;
+    this.#onMembers = onMembers;
     const { clock, log, store } = core;
     const gossip = () => this.#gossip;
     this.own = new OwnRecords({
@@ -122,6 +125,7 @@ export class GossipCluster {
   restore(): void {
     const core = this.#core;
     core.cluster = core.store.cluster();
+    this.#removed.set(core.store.removedNodes());
     core.measurePath();
     for (const { spec } of core.networks.values()) {
       if (spec.driver !== "overlay") continue;
@@ -136,7 +140,8 @@ export class GossipCluster {
     }
   }
 
-  async start(cluster: ClusterNetworking): Promise<void> {
+  async start(cluster: ClusterNetworking, nodeId: string): Promise<void> {
+    this.#removed.ownId = nodeId;
     const before = this.#core.cluster;
     this.#core.cluster = cluster;
     if (before && !isDeepStrictEqual(before, cluster)) await this.#suspend();
@@ -182,6 +187,40 @@ export class GossipCluster {
     this.#bootstrap();
   }
 
+  get removals(): readonly NodeRemoval[] {
+    return this.#removed.removals;
+  }
+
+  setRemovals(removals: readonly NodeRemoval[]): void {
+    if (isDeepStrictEqual(removals, this.removals)) return;
+    this.#removed.set(removals);
+    this.#dropRemovedHosts();
+    // The records of a host that is admitted again are still in gossip's database.
+    for (const networkId of this.resync()) this.#mark(networkId, "peers", "endpoints");
+    this.#onMembers();
+    // The cache comes first, because `restore` uses all that it has.
+    this.#cache.flush();
+    try {
+      this.#core.store.saveRemovedNodes(removals);
+    } catch (error) {
+      this.#core.log.warn("failed to store the removed nodes; a restart forgets them until a manager responds", {
+        error: messageOf(error),
+      });
+    }
+  }
+
+  /** Drops their records, including the stale ones that would otherwise be a last resort. */
+  #dropRemovedHosts(): void {
+    for (const [networkId, tables] of this.#tables) {
+      for (const record of tables.entries()) {
+        if (!this.#removed.ignores(record.ownerAddress)) continue;
+        tables.drop(record);
+        this.#entryNodes.drop(record.owner);
+        this.#mark(networkId, "peers", "endpoints");
+      }
+    }
+  }
+
   #bootstrap(): void {
     this.#gossip?.setBootstrap([...new Set([...this.#managers, ...this.#cachedSeeds])]);
   }
@@ -196,6 +235,7 @@ export class GossipCluster {
       advertiseAddress: cluster.advertiseAddress,
       mtu: core.options.controlPlaneMtu,
       keys: this.#keys,
+      nodeId: this.#removed.ownId,
       log: core.log,
       clock: core.clock,
     });
@@ -281,7 +321,7 @@ export class GossipCluster {
   }
 
   #onTableEvent(event: TableEvent): void {
-    if (event.local) return;
+    if (event.local || this.#removed.ignores(event.ownerAddress)) return;
     const covered = this.#stale.covers(event);
     if (event.table === MESH_TABLE) {
       if (covered || !this.#entryNodes.apply(event)) return;
@@ -307,11 +347,13 @@ export class GossipCluster {
     this.#suspects.onNode(event);
     this.#stale.node(event);
     if (event.kind === "join") {
+      this.#removed.joined(event.address, event.nodeId);
+      if (this.#removed.ignores(event.address)) this.#dropRemovedHosts();
       if (this.#cachedSeeds.size > 0) {
         this.#cachedSeeds.clear();
         this.#bootstrap();
       }
-      this.#onJoin();
+      this.#onMembers();
     }
   }
 
@@ -335,14 +377,18 @@ export class GossipCluster {
     if (!gossip) return [];
     const differing: string[] = [];
     const there = new Set(gossip.peers().map((peer) => peer.name));
+    const inUse = new Set(gossip.peers().map((peer) => peer.address));
     for (const [networkId, tables] of this.#tables) {
+      for (const { ownerAddress } of tables.staleRecords()) inUse.add(ownerAddress);
+      const entries = (table: string) =>
+        gossip.entries(table, networkId).filter(({ ownerAddress }) => !this.#removed.ignores(ownerAddress));
       const count = tables.resync({
-        peers: gossip.entries(PEER_TABLE, networkId),
-        endpoints: gossip.entries(ENDPOINT_TABLE, networkId),
-        closed: gossip.entries(CLOSED_TABLE, networkId),
-        starting: gossip.entries(STARTING_TABLE, networkId),
+        peers: entries(PEER_TABLE),
+        endpoints: entries(ENDPOINT_TABLE),
+        closed: entries(CLOSED_TABLE),
+        starting: entries(STARTING_TABLE),
       });
-      const heard = gossip.entries(MESH_TABLE, networkId);
+      const heard = entries(MESH_TABLE);
       const gone = this.#entryNodes.resync(
         networkId,
         heard,
@@ -350,6 +396,7 @@ export class GossipCluster {
       );
       if (count + gone > 0) differing.push(networkId);
     }
+    this.#removed.retain((address) => inUse.has(address));
     return differing;
   }
 
@@ -465,9 +512,9 @@ export class GossipCluster {
     return this.#gossip?.peers().some((peer) => peer.name === owner) ?? false;
   }
 
-  /** Addresses of the hosts that gossip knows. */
+  /** Addresses of the hosts that gossip knows, other than removed ones. */
   members(): string[] {
-    return this.#gossip?.peers().map((peer) => peer.address) ?? [];
+    return this.peers().map((peer) => peer.address);
   }
 
   /** Returns all remote records of a network, including unused ones. */
@@ -489,7 +536,10 @@ export class GossipCluster {
     return keyIds(this.#keys);
   }
 
-  peers(networkId: string): { name: string; address: string }[] {
-    return this.#gossip?.peers(networkId) ?? [];
+  peers(networkId?: string): { name: string; address: string }[] {
+    const gossip = this.#gossip;
+    const counts = ({ name, address }: { name: string; address: string }) =>
+      name === gossip?.name || !this.#removed.ignores(address);
+    return gossip?.peers(networkId).filter(counts) ?? [];
   }
 }

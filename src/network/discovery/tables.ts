@@ -194,8 +194,8 @@ export class NetworkTables {
     return found;
   }
 
-  /** Drops a stale record that was not confirmed. */
-  drop({ table, key }: StaleRecord): Changed | undefined {
+  /** Drops a stale record that was not confirmed, or a removed node's. */
+  drop({ table, key }: Pick<StaleRecord, "table" | "key">): Changed | undefined {
     const entries = this.#byName.get(table);
     if (!entries || !this.#delete(entries, key)) return undefined;
     return table === PEER_TABLE || table === CLOSED_TABLE ? "peers" : "endpoints";

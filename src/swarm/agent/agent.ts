@@ -13,12 +13,14 @@ import { backoffDelay } from "../../base/time/backoff.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { isDuplicateText } from "../status/duplicates.ts";
 import { HOST_SHUTDOWN_ERROR } from "../status/host-shutdown.ts";
+import { isRemovalRefusal } from "../status/removal.ts";
 import type { Executor } from "../types.ts";
 import { Attachments } from "./attachments.ts";
 import { HoldingsReporter } from "./holdings.ts";
 import { HostUpdates } from "./host-updates.ts";
 import { AttachmentClient } from "./network-attach.ts";
 import { FAILURE_WEIGHT, type ManagerPeer, type Remotes, SUCCESS_WEIGHT } from "./remotes.ts";
+import { confirmRemoval, type RemovalCheckOptions } from "./removal-check.ts";
 import { Reporter } from "./reporter.ts";
 import { type Connection, type RegisteredSession, runAgentSession } from "./session.ts";
 import type { TaskDb } from "./task-db.ts";
@@ -27,6 +29,7 @@ import { Worker } from "./worker.ts";
 /** How often the node description is refreshed. A change is reported by opening a new session. */
 const DESCRIBE_MS = 20_000;
 const sessionBackoff = { firstMs: 100, maxMs: 8_000, stepMs: 100, jitter: 1 };
+const REMOVED_ERROR = "the node was removed from the swarm";
 
 export interface AgentOptions {
   readonly nodeId: string;
@@ -46,6 +49,9 @@ export interface AgentOptions {
   connect(addr: string): Connection;
   /** Returns the trusted root and the certificate's issuer. Managers need them to complete a root rotation. */
   tlsInfo(): NodeTLSInfo;
+  /** See `ca/removal-proof.ts`. */
+  removalKey?(): Uint8Array;
+  provesRemoval?: RemovalCheckOptions["provesRemoval"];
   /**
    * Called for each session message after it has been applied to the host, to handle certificates, roles and the
    * manager list.
@@ -73,6 +79,7 @@ export class Agent implements AsyncDisposable {
   #managerAddr: string | undefined;
   #lastError: unknown;
   #loop: Promise<void> | undefined;
+  #removalCheck: AbortController | undefined;
   /**
    * The connection of a session that was closed with ABORTED because the leader changed. The next session reuses it,
    * which saves a thousand nodes their TLS handshakes.
@@ -118,6 +125,11 @@ export class Agent implements AsyncDisposable {
   /** Whether the agent currently has a session. */
   get connected(): boolean {
     return this.#managerAddr !== undefined;
+  }
+
+  /** Whether the managers have removed this node. That ends with the next session, as after the restore of a backup. */
+  get isRemoved(): boolean {
+    return this.#host.removals.some(({ nodeId }) => nodeId === this.#options.nodeId);
   }
 
   /** The "host:port" of the current session's manager. */
@@ -228,6 +240,7 @@ export class Agent implements AsyncDisposable {
       if (!peer) log.warn("no manager is known");
       const registered = peer !== undefined && (await this.#runOnce(peer));
       if (registered) attempt = 0;
+      if (this.isRemoved && !localManager?.()) await this.worker.endAll(REMOVED_ERROR);
       await sleep(clock, backoffDelay(sessionBackoff, attempt++, random), signal).catch(() => {});
     }
     this.#reusable?.connection.close();
@@ -258,6 +271,8 @@ export class Agent implements AsyncDisposable {
         description,
         sessionId: this.#sessionId,
         instance: this.#instance(),
+        removalKey: this.#options.removalKey?.(),
+        removedNodes: this.#host.removals,
         nodeId,
         worker: this.worker,
         blockedPaths: () => executor.blockedPaths?.() ?? [],
@@ -283,7 +298,11 @@ export class Agent implements AsyncDisposable {
         if (registered && connection && grpcCodeOf(error) === status.ABORTED) this.#reusable = { peer, connection };
         else remotes.observeKnown(peer, FAILURE_WEIGHT);
         log.warn("manager session closed", { manager: peer.addr, registered, error });
-        this.#endIfRemoved(error);
+        if (isRemovalRefusal(error, nodeId)) {
+          // The manager of its own session is the one that this node follows.
+          if (registered) this.#onRemoved();
+          else this.checkRemoval();
+        }
         this.#endIfDuplicate(error);
       }
     } finally {
@@ -298,16 +317,26 @@ export class Agent implements AsyncDisposable {
     return registered;
   }
 
-  /**
-   * A node that was removed while disconnected learns it from the first manager that it reaches. Its tasks have been
-   * rescheduled and their addresses reassigned, so it must stop them.
-   */
-  #endIfRemoved(error: unknown): void {
-    const { log, nodeId } = this.#options;
-    if (grpcCodeOf(error) !== status.PERMISSION_DENIED || this.worker.tasks().length === 0) return;
-    if (!grpcMessageOf(error).includes(`node ${nodeId} was removed from swarm`)) return;
+  /** Call when a manager says that this node was removed. The check continues in the background. */
+  checkRemoval(): void {
+    if (this.isRemoved || this.connected || this.#removalCheck) return;
+    this.#removalCheck = new AbortController();
+    const signal = AbortSignal.any([this.#closing.signal, this.#removalCheck.signal]);
+    void confirmRemoval(this.#options, signal)
+      .catch(() => false)
+      .then((isConfirmed) => {
+        this.#removalCheck = undefined;
+        if (isConfirmed && !signal.aborted) this.#onRemoved();
+      });
+  }
+
+  /** Its tasks have been rescheduled and their addresses reassigned, so it must stop them. */
+  #onRemoved(): void {
+    const { localManager, log, nodeId } = this.#options;
+    if (this.isRemoved || localManager?.()) return;
     log.warn("this node was removed from the swarm; stopping its tasks");
-    void this.worker.removeAll();
+    this.#host.setRemovals([...this.#host.removals, { nodeId, addr: "", expiresAt: 0 }]);
+    void this.worker.endAll(REMOVED_ERROR);
   }
 
   #endIfDuplicate(error: unknown): void {
@@ -329,6 +358,7 @@ export class Agent implements AsyncDisposable {
     if (!plugins.includes("Network/overlay")) {
       log.warn("the host reports no overlay driver: no task with an overlay network will be placed here");
     }
+    this.#removalCheck?.abort();
     this.#sessionId = session.id;
     this.#registeredAt ??= this.#options.clock.steady();
     this.#managerAddr = peer.addr;

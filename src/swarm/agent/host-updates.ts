@@ -2,6 +2,7 @@
  * Applies session messages to this host: its node object, the network keys and the manager list. Every message is
  * complete, so only differences from the previous one are passed on.
  */
+import { isDeepStrictEqual } from "node:util";
 import { equals } from "@bufbuild/protobuf";
 import {
   type PinnedResources,
@@ -16,6 +17,7 @@ import { Emitter } from "../../base/async.ts";
 import { type Clock, sleepWhile } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import { hostOfAddress } from "../../base/net/host-port.ts";
+import type { NodeRemoval } from "../../base/net/removed-node.ts";
 import type { Executor } from "../types.ts";
 import { CoalescingRunner } from "./coalescing-runner.ts";
 import type { Remotes } from "./remotes.ts";
@@ -29,7 +31,7 @@ const INGRESS_ADDRESS_MS = 1_000;
 export class HostUpdates {
   #clock: Clock;
   #nodeChanged = new Emitter<void>();
-  #executor: Pick<Executor, "setManagers">;
+  #executor: Pick<Executor, "setManagers" | "setRemovedNodes">;
   #remotes: Remotes;
   #configure: CoalescingRunner<Node>;
   #keys: CoalescingRunner<EncryptionKey[]>;
@@ -37,6 +39,7 @@ export class HostUpdates {
   #lastWireguard: { readonly hosts: WireguardHosts | undefined } | undefined;
   #pinned: CoalescingRunner<PinnedResources>;
   #lastPinned: PinnedResources | undefined;
+  #removals: readonly NodeRemoval[];
   #node: Node | undefined;
   #lamportTimes = new Set<bigint>();
   #hosts = "";
@@ -46,6 +49,7 @@ export class HostUpdates {
     this.#clock = clock;
     this.#executor = executor;
     this.#remotes = remotes;
+    this.#removals = executor.removedNodes?.() ?? [];
     this.#configure = new CoalescingRunner("applying the node configuration", (n) => executor.configure(n), clock, log);
     const setHosts = async ({ hosts }: { hosts: WireguardHosts | undefined }) => executor.setWireguardHosts?.(hosts);
     this.#wireguard = new CoalescingRunner("setting the WireGuard keys", setHosts, clock, log);
@@ -59,8 +63,21 @@ export class HostUpdates {
     return this.#node;
   }
 
+  /** The nodes that this one knows to be removed, which may include itself. */
+  get removals(): readonly NodeRemoval[] {
+    return this.#removals;
+  }
+
+  setRemovals(removals: readonly NodeRemoval[]): void {
+    if (isDeepStrictEqual(removals, this.#removals)) return;
+    this.#removals = removals;
+    this.#executor.setRemovedNodes?.(removals);
+  }
+
   apply(message: SessionMessage): void {
     this.#applyManagers(message);
+    // Managers that send no list could not end a removal either, so none holds under them.
+    this.setRemovals(message.removed?.nodes.map(({ nodeId, addr, expiresAt }) => ({ nodeId, addr, expiresAt })) ?? []);
     // Set the keys before the node, so that its ingress network can join gossip immediately.
     const { wireguard } = message;
     if (!this.#lastWireguard || !sameHosts(this.#lastWireguard.hosts, wireguard)) {

@@ -18,6 +18,7 @@ import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { orAbort } from "../../base/async.ts";
 import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
+import type { NodeRemoval } from "../../base/net/removed-node.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { responsiveLimit } from "../../base/time/responsive-time.ts";
 import type { Executor, SendDeletedVolumes } from "../types.ts";
@@ -36,8 +37,12 @@ const RESPONSE_TIMEOUT_MS = 5_000;
 const REPORT_MS = 60_000;
 /** A shorter delay is not worth a warning, even if the manager has asked for an early heartbeat. */
 const MIN_LATE_MS = 450;
-/** An ID that no session has. `whileRegistering` sends it to test whether the dispatcher responds. */
-const NO_SESSION = "registering";
+/** An ID that no session has. A heartbeat with it tests whether the dispatcher responds. */
+export const NO_SESSION = "registering";
+
+/** Whether this is the status with which a dispatcher rejects `NO_SESSION` from an authorized node. */
+export const isUnknownSession = (code: number | undefined): boolean =>
+  code === status.NOT_FOUND || code === status.INVALID_ARGUMENT;
 
 /** A connection that creates gRPC clients, such as the `Channel` of `base/grpc/grpc.ts`. */
 export interface Connection {
@@ -53,6 +58,8 @@ interface SessionOptions {
   /** The last session's id, "" at first. */
   readonly sessionId: string;
   readonly instance?: AgentInstance;
+  readonly removalKey?: Uint8Array | undefined;
+  readonly removedNodes?: readonly NodeRemoval[];
   readonly nodeId: string;
   readonly worker: Worker;
   /** Serves a reverse tunnel from a manager. */
@@ -97,7 +104,13 @@ export async function runAgentSession(options: SessionOptions): Promise<never> {
   try {
     const messages = dispatcher
       .session(
-        { description: options.description, sessionId: options.sessionId, instance: options.instance },
+        {
+          description: options.description,
+          sessionId: options.sessionId,
+          instance: options.instance,
+          removalKey: options.removalKey,
+          removedNodes: [...(options.removedNodes ?? [])],
+        },
         { signal },
       )
       [Symbol.asyncIterator]();
@@ -285,7 +298,7 @@ async function whileRegistering<T>(
       });
       using limit = responsiveLimit(clock, RESPONSE_TIMEOUT_MS / 2);
       await once(limit.signal, "abort", { signal });
-      if (code !== status.NOT_FOUND && code !== status.INVALID_ARGUMENT) break;
+      if (!isUnknownSession(code)) break;
     }
     throw new Error("timed out waiting for the manager to open the session");
   };

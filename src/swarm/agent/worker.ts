@@ -257,6 +257,34 @@ export class Worker {
     );
   }
 
+  /**
+   * Like `stopAll`, for a node that keeps running. Containers and volumes remain, and later assignments are applied as
+   * usual. A task that fails to stop is left for the next call.
+   */
+  endAll(reason: string): Promise<void> {
+    const { clock, log, report } = this.#options;
+    const { signal } = this.#closing;
+    const end = async (runner: TaskRunner) => {
+      await runner.stop();
+      let { task } = runner;
+      try {
+        await runner.controller.shutdown(signal);
+        task = withStatus(task, (last) => (isTerminal(last.state) ? last : ended(last, reason, clock.now())));
+        this.#persist(task);
+      } catch (error) {
+        log.warn("failed to stop a task; retrying", { task: task.id, error });
+      }
+      await runner.controller.close().catch(() => {});
+      await this.#start(task, true);
+      if (task.status) report(task.id, task.status, false);
+    };
+    const isLive = ({ task }: TaskRunner) =>
+      task.spec?.runtime.case !== "attachment" && !isTerminal(task.status?.state ?? TaskState.NEW);
+    return this.#change(async () => {
+      if (!signal.aborted) await Promise.all(this.runners().filter(isLive).map(end));
+    });
+  }
+
   async #put(task: Task): Promise<void> {
     const entry = this.#entries.get(task.id);
     if (entry?.runner) {

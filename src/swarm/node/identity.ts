@@ -7,6 +7,7 @@ import type { Channel } from "../../base/grpc/grpc.ts";
 import { identityOf, issuerOf, keyMatches, MANAGER_OU, splitPem, validityOf, verifyChain } from "../ca/certificates.ts";
 import { finishRenewal, type NodeCredentials, readUncheckedCredentials, writeCredentials } from "../ca/files.ts";
 import { signRequest } from "../ca/possession.ts";
+import { removalKeyOf } from "../ca/removal-proof.ts";
 import { type TransferAlpn, transferConnection, nodeConnection } from "../ca/transport.ts";
 import { checkRoots, type IssuedCertificate } from "./certificate-client.ts";
 
@@ -89,6 +90,10 @@ export class NodeIdentity {
   /** Signs a certificate request with the current key. */
   sign(csr: Uint8Array): Uint8Array {
     return signRequest(csr, this.#credentials.keyPem);
+  }
+
+  removalKey(): Uint8Array {
+    return removalKeyOf(this.#credentials.keyPem);
   }
 
   /** Installs a new root bundle if this node's certificate is valid under it. Returns whether the root changed. */

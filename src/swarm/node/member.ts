@@ -25,6 +25,7 @@ import { findManager, searchCandidates } from "./manager-search.ts";
 import type { HostAddresses } from "./own-address.ts";
 import { type ManagerStart, stopLeftoverEtcd } from "./own-manager.ts";
 import { Reachability } from "./reachability.ts";
+import { provesRemoval, RemovalWatch } from "./removal-watch.ts";
 import { Renewer } from "./renewal.ts";
 
 const DEMOTION_RETRY_MS = 3_000;
@@ -58,6 +59,7 @@ export class SwarmMember implements AsyncDisposable {
   readonly identity: NodeIdentity;
   readonly remotes: Remotes;
   readonly reachability: Reachability;
+  readonly removalWatch = new RemovalWatch(this);
   /** Why the last attempt to start this node's manager failed, while the attempts continue. */
   startFailure: string | undefined;
   #options: MemberOptions;
@@ -97,6 +99,8 @@ export class SwarmMember implements AsyncDisposable {
       random,
       connect: (addr) => identity.connect(addr),
       tlsInfo: () => identity.tlsInfo(),
+      removalKey: () => identity.removalKey(),
+      provesRemoval: (addr, signal) => provesRemoval(identity, addr, signal),
       onMessage: (message) => this.#onMessage(message),
     });
     this.#renewer = new Renewer({
@@ -121,6 +125,9 @@ export class SwarmMember implements AsyncDisposable {
     await this.agent.start();
     this.#renewer.start();
     this.#resumePromotion();
+    this.removalWatch.run(this.#options, this.#closing.signal).catch((error) => {
+      if (!this.#closing.signal.aborted) this.#options.log.error("failed to watch for this node's removal", { error });
+    });
     if (!this.#options.hostAddresses) return;
     void this.agent.registered.then(() => this.agent.hostConfigured()).then(() => this.reachability.test());
     this.#searchManagers().catch((error) => {

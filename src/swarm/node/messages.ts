@@ -65,6 +65,14 @@ export const duplicateNode = (reason: string) =>
       'If it replaces the other host, shut that one down, then run the command from "docker swarm join-token" here.',
   );
 
+export const REMOVED =
+  "This node was removed from the swarm, and has stopped its tasks. Their containers and volumes remain. " +
+  `To use this host again, run "docker swarm leave --force" and join it as a new node. ${LEAVING_DELETES}`;
+
+export const removedElsewhere = (addr: string) =>
+  `the manager at ${addr} has removed this node from its swarm, but this manager has a quorum and keeps running. ` +
+  `If the swarm has split in two, choose the side to keep. Run "docker swarm leave --force" on the other side's nodes, and join them again. ${LEAVING_DELETES}`;
+
 export function addressGone(addresses: readonly string[], isManager: boolean, isOnlyManager: boolean): string {
   const command = isOnlyManager
     ? '"docker swarm init --force-new-cluster --advertise-addr ADDRESS"'
@@ -84,7 +92,8 @@ export const joinTimeout = () =>
 
 export const joinFailed = (reason: string) => `this host failed to join the swarm: ${reason}`;
 
-export const promotionWaits = (reason: string) => `This node's manager has not started yet, and keeps trying: ${reason}`;
+export const promotionWaits = (reason: string) =>
+  `This node's manager has not started yet, and keeps trying: ${reason}`;
 
 export const locked = () =>
   unavailable(

@@ -319,10 +319,10 @@ class HostNode implements SwarmNode {
       if (membership.phase.kind === "inactive" && membership.needsRepair()) throw unavailable(membership.phase.error);
       throw membership.state?.manager ? messages.managerNotReady() : messages.notManager();
     }
-    const { identity, manager } = membership.phase.member;
+    const { agent, identity, manager } = membership.phase.member;
     if (!manager) throw identity.isManager ? messages.managerNotReady() : messages.notManagerButWorker();
     const refusal = manager.refusal();
-    if (refusal) throw refusal;
+    if (refusal) throw agent.isRemoved ? unavailable(messages.REMOVED) : refusal;
     return manager.control;
   }
 

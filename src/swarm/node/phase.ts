@@ -26,6 +26,7 @@ export const inactive: Phase = { kind: "inactive", error: "" };
 export function localNode(phase: Phase, state: StoredNode | undefined, nowMs: number): LocalNode {
   const member = phase.kind === "member" ? phase.member : undefined;
   const nodeAddr = state ? hostOfAddress(state.advertiseAddr) : "";
+  const warning = phase.kind === "inactive" ? phase.warning : member?.removalWatch.warning;
   return {
     state: stateOf(phase),
     nodeId: member?.identity.nodeId ?? "",
@@ -37,7 +38,7 @@ export function localNode(phase: Phase, state: StoredNode | undefined, nowMs: nu
     isManager: member?.manager !== undefined,
     preparing: state?.manager === true && phase.kind === "inactive" && phase.error === "",
     error: errorOf(phase, nowMs),
-    ...(phase.kind === "inactive" && phase.warning !== undefined && { warning: phase.warning }),
+    ...(warning !== undefined && { warning }),
     remoteManagers: member?.remotes.peers() ?? [],
     ...(member?.reachability.problem && { unreachable: member.reachability.problem }),
     ...(state?.autoAddress && state.localAddrs?.includes(nodeAddr) === false && { isNatDetected: true }),
@@ -62,7 +63,8 @@ function stateOf(phase: Phase): LocalNode["state"] {
 function errorOf(phase: Phase, nowMs: number): string {
   if (phase.kind === "locked") return messages.locked().message;
   if (phase.kind !== "member") return phase.error;
-  // Check this first: an expired certificate otherwise shows up only as connection failures.
+  if (phase.member.agent.isRemoved) return messages.REMOVED;
+  // Check this early: an expired certificate otherwise shows up only as connection failures.
   if (phase.member.identity.expired(nowMs)) return messages.certificatesExpired().message;
   const trouble = phase.member.manager?.trouble?.();
   if (trouble) return trouble.message;

@@ -171,6 +171,8 @@ function networkOf(machine: SimMachine) {
     setManagers: nothing,
     setKeys: nothing,
     setWireguardHosts: nothing,
+    setRemovedNodes: nothing,
+    removedNodes: () => [],
     updateStacks(changes: readonly StackChange[], isComplete: boolean) {
       machine.stacks = withStackChanges(isComplete ? new Map() : machine.stacks, changes);
     },

@@ -256,6 +256,8 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     probePorts: () => Promise.reject(new Error("not implemented")),
     updateStacks: () => {},
     setWireguardHosts: async () => {},
+    setRemovedNodes: () => {},
+    removedNodes: () => [],
     create: async (spec: NetworkSpec) => {
       networks.set(spec.id, spec);
       return spec;

@@ -4,6 +4,7 @@ import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext } from "../../../base/grpc/grpc-server.ts";
 import { type Identity, MANAGER_OU, WORKER_OU } from "../../ca/certificates.ts";
+import { removalRefusal } from "../../status/removal.ts";
 
 export const managersOnly = [MANAGER_OU];
 export const anyNode = [MANAGER_OU, WORKER_OU];
@@ -40,7 +41,7 @@ export function createAuthorizer(
       if (caller.o !== clusterId) {
         throw denied(`unauthorized peer role: remote certificate organization: ${caller.o}, expected: ${clusterId}`);
       }
-      if (blacklisted(caller.cn)) throw denied(`node ${caller.cn} was removed from swarm`);
+      if (blacklisted(caller.cn)) throw removalRefusal(caller.cn);
       const role = isDemoted(caller) ? WORKER_OU : caller.ou;
       if (!roles.includes(role)) {
         throw denied(`unauthorized peer role: remote certificate role: ${role}, expected one of: ${roles.join(", ")}`);

@@ -25,6 +25,7 @@ import { createControl } from "../serving/control/control.ts";
 import { startControlLoops } from "./control-loops.ts";
 import { ipOf } from "../serving/dispatcher/claims.ts";
 import { Dispatcher } from "../serving/dispatcher/dispatcher.ts";
+import { ReturnedHosts } from "../serving/dispatcher/returned-hosts.ts";
 import { KeyManager } from "../membership/keys/network-keys.ts";
 import type { DataKeyRotation } from "../membership/leadership/data-key-rotation.ts";
 import { noLeaderNow } from "../membership/leadership/errors.ts";
@@ -107,7 +108,9 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
   );
   const membership = new MembershipReconciler({ store, members, nodeId, addr, probe: options.probe, clock, log });
   const freshKeys = options.freshKeys();
+  const returnedHosts = new ReturnedHosts(options);
   const loops = [
+    returnedHosts,
     controlLoops,
     startJournal(store, clock, log),
     new KeyManager(store, clusterId, clock, log),
@@ -155,6 +158,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
           ca.requireToken(request.token, context);
           return answerJoinProbe(request, ipOf(context.peer), options.probePorts);
         },
+        checkRemoval: (request, context) => ({ proof: returnedHosts.prove(request, ipOf(context.peer)) }),
         reportDuplicate: (_request, context) => {
           dispatcher.duplicate(authority.require(context, anyNode).cn, context.peer);
           return {};

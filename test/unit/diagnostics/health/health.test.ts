@@ -106,6 +106,11 @@ const problems: [string, RegExp, Record<string, object>][] = [
     { nodes: [node("w1", { description: { hostname: "w1", engine: { plugins: [diskPressurePlugin] } } })] },
   ],
   [
+    "node-removed",
+    /^w3 was removed from the swarm, but its host is running at 192.0.2.3.*docker swarm leave --force/,
+    { cluster: { blacklistedCertificates: { a: { hostname: "w3", returnedAt: "192.0.2.3" }, b: { hostname: "w4" } } } },
+  ],
+  [
     "migration-waiting",
     /^node m1: the migration of the swarm's store waits for this manager.*docker node demote m1/,
     { cluster: { schemaVersion: 0 } },

@@ -32,6 +32,7 @@ function setup() {
         calls.push(`start ${cluster.advertiseAddress} ${cluster.dataPathPort}`);
       },
       stopCluster: async () => void calls.push("stop"),
+      setRemovedNodes: () => {},
       setManagers: (hosts: string[]) => void calls.push(`managers ${hosts.join(",")}`),
       setKeys: async ({ gossip, ipsec }: { gossip: unknown[]; ipsec: unknown[] }) => {
         calls.push(`keys ${gossip.length}+${ipsec.length}`);

@@ -229,7 +229,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("stops its tasks when the node was removed, but not on other refusals", async () => {
+  it("stops its tasks when the node was removed, but not on other refusals, and works again once it is listed", async () => {
     const { agent, db, executor, manager, settle } = await start();
     manager.last.assignments[0]?.push(complete(update({ case: "task", value: task("t1") })));
     await settle();
@@ -240,9 +240,31 @@ describe("the agent", () => {
     await refuse("unauthorized peer role");
     await refuse("node n2 was removed from swarm");
     assert.equal(executor.controllers.get("t1")?.calls.at(-1), "wait");
+    const controller = executor.controllers.get("t1");
+    manager.holdsRegistrations = true;
     await refuse("node n1 was removed from swarm");
-    assert.deepEqual(executor.controllers.get("t1")?.calls.slice(-3), ["shutdown", "remove all but volumes", "close"]);
-    assert.deepEqual(db.load(), []);
+    assert.deepEqual(controller?.calls.slice(-3), ["wait cut", "shutdown", "close"]);
+    assert.deepEqual([agent.isRemoved, db.load().map(({ task }) => task.status?.state)], [true, [TaskState.FAILED]]);
+
+    manager.last.messages.push(manager.message({ removed: {} }));
+    await settle();
+    manager.last.assignments[0]?.push(complete(update({ case: "task", value: task("t2") })));
+    await settle(1_000);
+    assert.deepEqual([agent.isRemoved, executor.controllers.get("t2")?.calls.at(-1)], [false, "wait"]);
+    assert.ok(manager.updates.includes("t1:FAILED"));
+    await agent.close();
+  });
+
+  it("reports its list of removed nodes with each session, and drops it under managers that send none", async () => {
+    const { agent, manager, settle } = await start();
+    const nodes = [{ nodeId: "n2", addr: "10.0.0.2", expiresAt: 1 }];
+    manager.last.messages.push(manager.message({ removed: { nodes } }));
+    for (const expected of [nodes, []]) {
+      await settle();
+      agent.restartSession();
+      await settle(1_000);
+      assert.deepEqual(manager.last.request.removedNodes, expected);
+    }
     await agent.close();
   });
 

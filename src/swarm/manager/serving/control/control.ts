@@ -307,8 +307,14 @@ function removeNode(tx: Transaction, clusterId: string, id: string, force: boole
   const cluster = tx.get("cluster", clusterId);
   if (cluster) {
     const pem = new TextDecoder().decode(node.certificate?.certificate);
-    const until = pem ? validityOf(pem).notAfter : now + 90 * 86_400_000;
-    const entry = create(BlacklistedCertificateSchema, { expiry: timestampFromMs(until) });
+    // The host can outlast its certificate, with its tasks and its gossip keys.
+    const until = Math.max(pem ? validityOf(pem).notAfter : 0, now + 90 * 86_400_000);
+    const entry = create(BlacklistedCertificateSchema, {
+      expiry: timestampFromMs(until),
+      hostname: node.description?.hostname ?? "",
+      addr: node.status?.addr ?? "",
+      removalKey: node.removalKey,
+    });
     const kept = Object.entries(cluster.blacklistedCertificates).filter(
       ([, { expiry }]) => Number(expiry?.seconds ?? 0n) * 1000 > now,
     );

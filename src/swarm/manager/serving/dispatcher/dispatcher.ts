@@ -6,6 +6,7 @@ import { create, equals } from "@bufbuild/protobuf";
 import {
   type AssignmentsMessage,
   type Dispatcher as DispatcherService,
+  RemovedNodesSchema,
   type SessionMessage,
   SessionMessageSchema,
   type SessionRequest,
@@ -22,6 +23,8 @@ import { hostOfAddress } from "../../../../base/net/host-port.ts";
 import type { TcpProbeResult } from "../../../../base/net/tcp-probe.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
 import { sleep } from "../../../../base/time/clock.ts";
+import { REMOVAL_KEY_BYTES } from "../../../ca/removal-proof.ts";
+import { removalRefusal } from "../../../status/removal.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../../deciding/data/index.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../../common/defaults.ts";
@@ -35,6 +38,7 @@ import { Feeds } from "./feeds.ts";
 import { type AgentSession, Heartbeats, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
 import { PortWaits } from "./port-waits.ts";
+import { RemovalLists } from "./removal-lists.ts";
 import { changedStackEntries } from "./sent-stacks.ts";
 import { ReportTimes } from "../../common/report-times.ts";
 import { isKnown, StatusWriter } from "./status.ts";
@@ -86,6 +90,7 @@ export class Dispatcher {
   readonly #sessionFeeds = new Feeds();
   readonly #assignmentFeeds = new Feeds();
   readonly #portWaits: PortWaits;
+  readonly #removals: RemovalLists;
   readonly #orphans = new Map<string, () => void>();
   readonly #closing = new AbortController();
   #wireguard: WireguardHosts | undefined;
@@ -120,6 +125,7 @@ export class Dispatcher {
       managerId,
     );
     this.#portWaits = new PortWaits(store.view);
+    this.#removals = new RemovalLists(store.view, clusterId, clock);
     this.#budget = new WriteBudget(clock);
     this.#records = new NodeRecords(store, clock, log);
     this.#claims = new SessionClaims({
@@ -267,7 +273,7 @@ export class Dispatcher {
 
   async *#session(
     nodeId: string,
-    { description: reported, instance, sessionId }: SessionRequest,
+    { description: reported, instance, removalKey, removedNodes, sessionId }: SessionRequest,
     context: CallContext,
   ): AsyncIterable<SessionMessage> {
     // A session opened during shutdown would start timers that are never cancelled.
@@ -283,10 +289,17 @@ export class Dispatcher {
     });
     this.#orphans.get(nodeId)?.();
     this.#orphans.delete(nodeId);
+    this.#removals.hold(nodeId, removedNodes);
     using feed = openFeed(this.#sessionFeeds, nodeId);
     const signal = AbortSignal.any([context.signal, session.ended.signal, this.#closing.signal]);
     const addr = nodeId === this.#managerId ? this.#managerHost : hostOf(context.peer);
-    const ready = this.#statuses.node(nodeId, { state: NodeStatus_State.READY, message: "", addr, description });
+    const ready = this.#statuses.node(nodeId, {
+      state: NodeStatus_State.READY,
+      message: "",
+      addr,
+      description,
+      removalKey: Uint8Array.from(removalKey.subarray(0, REMOVAL_KEY_BYTES)),
+    });
     // Abort if leadership is lost. The write would then never finish, and the agent would keep waiting for this
     // session.
     await orAbort(this.#liveness.excuse(nodeId, ready), this.#closing.signal);
@@ -338,6 +351,7 @@ export class Dispatcher {
       RootCA: cluster.rootCa?.caCert ?? new Uint8Array(),
       wireguard: this.#wireguardHosts(),
       pinned: pinnedResources(node, this.#store.view),
+      removed: this.#removals.listFor(node.id),
     });
   }
 
@@ -362,6 +376,7 @@ export class Dispatcher {
     using feed = openFeed(this.#assignmentFeeds, nodeId);
     const signal = AbortSignal.any([context.signal, session.ended.signal, this.#closing.signal]);
     const timers = new Map<string, () => void>();
+    const stopsItself = stopsOwnTasks(this.#store.view.get("node", nodeId));
     const mayBegin = (task: Task) => {
       const wait = this.#waitFor(task, session);
       timers.get(task.id)?.();
@@ -392,6 +407,7 @@ export class Dispatcher {
         feed.tasks.clear();
         feed.dependencies.clear();
         const removed = !this.#store.view.get("node", nodeId);
+        if (removed && stopsItself) continue;
         const message = removed ? set.removeAll() : set.next(this.#store.view, tasks, dependencies, services);
         if (message) yield message;
       }
@@ -409,6 +425,9 @@ export class Dispatcher {
 
   #onCommit(changes: StoreChange[]): void {
     this.#followWireguard(changes);
+    const informed = this.#removals.follow(changes);
+    if (informed === "all") this.#markAll();
+    else for (const nodeId of informed) for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
     for (const task of this.#portWaits.changed(changes, this.#store.view)) this.#markTask(task.nodeId, task.id);
     for (const change of changes) {
       switch (change.kind) {
@@ -420,7 +439,7 @@ export class Dispatcher {
           break;
         }
         case "node": {
-          if (change.action === "remove") this.#dismiss(change.object.id);
+          if (change.action === "remove") this.#dismiss(change.object);
           if (change.old?.managerStatus !== change.object.managerStatus) this.#markAll();
           else for (const feed of this.#sessionFeeds.of(change.object.id)) feed.mark();
           break;
@@ -455,15 +474,17 @@ export class Dispatcher {
     }
   }
 
-  /** Sends a removed node the removal of its tasks, then closes its session. */
-  #dismiss(nodeId: string): void {
+  /** Closes a removed node's session, after it has got the removal of its tasks unless it stops them by itself. */
+  #dismiss(node: Node): void {
+    const nodeId = node.id;
+    const reason = stopsOwnTasks(node) ? removalRefusal(nodeId) : new GrpcError(status.NOT_FOUND, "node not found");
     for (const feed of this.#assignmentFeeds.of(nodeId)) feed.mark();
     this.#orphans.get(nodeId)?.();
     const forget = () => {
       this.#orphans.delete(nodeId);
       this.#claims.release(nodeId);
       this.reportTimes.forget(nodeId);
-      this.#liveness.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not found"));
+      this.#liveness.forget(nodeId, reason);
     };
     this.#orphans.set(nodeId, this.#clock.after(REMOVAL_GRACE_MS, forget));
   }
@@ -480,6 +501,9 @@ export class Dispatcher {
   }
 }
 
+/** Such a node keeps its containers and anonymous volumes when it is removed. The removal of a task would delete them. */
+const stopsOwnTasks = (node: Node | undefined): boolean => Boolean(node?.removalKey.length);
+
 function openFeed(feeds: Feeds, nodeId: string) {
   if ([...feeds.of(nodeId)].length >= MAX_STREAMS) {
     throw new GrpcError(status.RESOURCE_EXHAUSTED, `node ${nodeId} has too many open streams`);
@@ -494,8 +518,15 @@ function sameMessage(a: SessionMessage, b: SessionMessage): boolean {
       ? { ...node, meta: undefined, status: undefined, description: undefined, blockedPaths: [], volumeCopies: [] }
       : create(NodeSchema);
   if (!equals(NodeSchema, stable(a.node), stable(b.node))) return false;
-  // Compare WireGuard hosts by reference: there may be a thousand sessions with a thousand keys each.
-  const rest = (message: SessionMessage): SessionMessage => ({ ...message, node: undefined, wireguard: undefined });
+  // Compare the shared lists by reference: there may be a thousand sessions with a thousand entries each.
+  if (a.removed !== b.removed && !(a.removed && b.removed && equals(RemovedNodesSchema, a.removed, b.removed)))
+    return false;
+  const rest = (message: SessionMessage): SessionMessage => ({
+    ...message,
+    node: undefined,
+    wireguard: undefined,
+    removed: undefined,
+  });
   return a.wireguard === b.wireguard && equals(SessionMessageSchema, rest(a), rest(b));
 }
 

@@ -33,6 +33,7 @@ interface NodeReport {
   addr?: string | undefined;
   description?: NodeDescription | undefined;
   hasLeft?: boolean;
+  removalKey?: Uint8Array;
 }
 
 interface Waiting<T> {
@@ -162,18 +163,20 @@ export function isKnown({ status }: Task, report: TaskStatus): boolean {
 /** Returns undefined if nothing changes, so that a node that retries its session does not add load to a slow store. */
 function withReport(
   node: Node,
-  { state, message, returnWindowMs = 0, addr, description, hasLeft = false }: NodeReport,
+  { state, message, returnWindowMs = 0, addr, description, hasLeft = false, removalKey = node.removalKey }: NodeReport,
 ): Node | undefined {
   const status = create(NodeStatusSchema, { state, message, addr: addr ?? node.status?.addr ?? "" });
   // Reuse an equal description, because other components compare it by reference.
   const isSame = description && node.description && equals(NodeDescriptionSchema, description, node.description);
   const isSameStatus = node.status && equals(NodeStatusSchema, status, node.status) && hasLeft === node.hasLeft;
-  if ((isSame || !description) && isSameStatus) return undefined;
+  const isSameKey = Buffer.compare(removalKey, node.removalKey) === 0;
+  if ((isSame || !description) && isSameStatus && isSameKey) return undefined;
   return {
     ...node,
     status,
     returnWindowMs,
     hasLeft,
+    removalKey,
     description: isSame ? node.description : (description ?? node.description),
   };
 }

@@ -50,7 +50,12 @@ export const routedServices = {
   ca: withCallers(CA, { getRootCACertificate: "anyone", getUnlockKey: "managers" }),
   // A host that joins or is readmitted has no valid certificate, so the handlers check its token.
   nodeCa: withCallers(NodeCA, { issueNodeCertificate: "anyone", nodeCertificateStatus: "anyone" }),
-  nodes: withCallers(Nodes, { readmit: "anyone", probeJoin: "anyone", reportDuplicate: "nodes" }),
+  nodes: withCallers(Nodes, {
+    readmit: "anyone",
+    probeJoin: "anyone",
+    checkRemoval: "anyone",
+    reportDuplicate: "nodes",
+  }),
   dispatcher: withCallers(Dispatcher, {
     session: "nodes",
     heartbeat: "nodes",

@@ -365,7 +365,7 @@ test("a node is not marked down while its session waits for a slow store, but ti
   const names = { clusterId: "c", managerId: "m", managerHost: "" };
   const dispatcher = new Dispatcher({ ...names, store, authority, clock, log: nullLogger } as never);
   const context = { peer: "10.0.0.2:1", signal: new AbortController().signal };
-  const session = dispatcher.handlers().session({ sessionId: "" } as never, context as never);
+  const session = dispatcher.handlers().session(create(SessionRequestSchema), context as never);
   const sent = session[Symbol.asyncIterator]().next();
   const state = () => store.view.get("node", "n")?.status?.state;
   await clock.advanceAsync(60_000);
@@ -374,7 +374,7 @@ test("a node is not marked down while its session waits for a slow store, but ti
   await clock.advanceAsync(1_000);
   assert.equal(state(), NodeStatus_State.READY);
   const { revision } = store;
-  const again = dispatcher.handlers().session({ sessionId: "" } as never, context as never);
+  const again = dispatcher.handlers().session(create(SessionRequestSchema), context as never);
   await Promise.all([again[Symbol.asyncIterator]().next(), clock.advanceAsync(1_000)]);
   assert.equal(store.revision, revision, "a session that says nothing new is not written");
   await clock.advanceAsync(16_000);
@@ -420,7 +420,7 @@ test("a registration that is waiting for the store ends with the leader's term",
   const authority = { require: () => ({ cn: "n" }) };
   const dispatcher = new Dispatcher({ managerId: "m", store, authority, clock, log: nullLogger } as never);
   const context = { peer: "10.0.0.2:1", signal: new AbortController().signal };
-  const session = dispatcher.handlers().session({ sessionId: "" } as never, context as never);
+  const session = dispatcher.handlers().session(create(SessionRequestSchema), context as never);
   const codes: unknown[] = [];
   session[Symbol.asyncIterator]()
     .next()
