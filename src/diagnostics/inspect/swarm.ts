@@ -12,7 +12,8 @@ export function nodeRows(control: ControlApi): ShownNode[] {
     const { id, role, state, availability, reachable, engine } = nodeRow(node, []);
     const hostname = hostnameOf(node);
     const address = addressOf(node);
-    return { id, hostname, address, role, state, availability, ...(reachable !== undefined && { reachable }), engine };
+    const optional = { ...(reachable !== undefined && { reachable }), ...(node.wasManager && { wasManager: true }) };
+    return { id, hostname, address, role, state, availability, ...optional, engine };
   });
 }
 

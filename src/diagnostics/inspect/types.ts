@@ -81,6 +81,8 @@ export interface ShownNode {
   readonly state: string;
   readonly availability: string;
   readonly reachable?: boolean;
+  /** Set for a node that has been demoted. */
+  readonly wasManager?: boolean;
   readonly engine: string;
 }
 

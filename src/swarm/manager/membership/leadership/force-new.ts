@@ -12,7 +12,7 @@ export async function forgetOtherManagers(store: ObjectStore, self: string, wall
     doubtCopies(tx, wall);
     for (const node of tx.all("node")) {
       if (node.id === self || (node.role !== NodeRole.MANAGER && !node.managerStatus)) continue;
-      const next = { ...node, role: NodeRole.WORKER };
+      const next = { ...node, role: NodeRole.WORKER, wasManager: true };
       delete next.managerStatus;
       if (node.spec) next.spec = { ...node.spec, desiredRole: NodeRole.WORKER };
       const addr = node.status?.addr ?? "";

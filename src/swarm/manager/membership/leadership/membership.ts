@@ -224,7 +224,7 @@ export class MembershipReconciler {
     await this.#options.store.update((tx) => {
       const node = tx.get("node", nodeId);
       if (!node) return;
-      const next: Node = { ...node, role };
+      const next: Node = { ...node, role, wasManager: role === NodeRole.WORKER };
       if (role === NodeRole.WORKER) delete next.managerStatus;
       tx.update("node", next);
     });
