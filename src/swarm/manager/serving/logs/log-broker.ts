@@ -129,9 +129,9 @@ export class LogBroker {
         ...retaining.map(({ id }) => id),
       ])) {
         const node = this.#store.view.get("node", nodeId);
-        const isDown = node !== undefined && isLost(node);
-        if (nodeId && (isDown || !this.#sendSubscription(subscription, nodeId, true)))
-          troubles.set(nodeId, "is not available");
+        const isAsked = !(node && isLost(node)) && this.#sendSubscription(subscription, nodeId, true);
+        // A job's finished task outlasts its node's removal, but its lines have left the swarm.
+        if (!isAsked && (node || selector.nodeIds.includes(nodeId))) troubles.set(nodeId, "is not available");
       }
       this.#endIfDone(subscription);
       // Docker's nodes do not filter by search text.

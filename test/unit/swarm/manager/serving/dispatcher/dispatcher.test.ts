@@ -503,8 +503,10 @@ test("logs: a service's nodes are subscribed, their messages merged, and unavail
       ["a", "n1"],
       ["b", "n2"],
       ["c", "n3"],
+      ["d", "removed"],
     ])
       tx.create("task", create(TaskSchema, { id, nodeId, serviceId: "s" }));
+    tx.create("node", create(NodeSchema, { id: "n3" }));
   });
   let caller = "";
   const identity = () => ({ cn: caller, ou: "swarm-worker", o: "c" });
@@ -552,7 +554,7 @@ test("logs: a service's nodes are subscribed, their messages merged, and unavail
     if (at === 0) await assert.rejects(handlers.publishLogs(publish("n9"), context()), /that they own/);
     else await handlers.publishLogs(publish(nodeId), context());
   }
-  await assert.rejects(reading, /incomplete log stream.*node n3 is not available/);
+  await assert.rejects(reading, /incomplete log stream.*node n3 is not available, node n1 failed[^,]*$/);
   assert.deepEqual(lines, ["n2"]);
   for (const abort of contexts) abort.abort();
   broker.close();
