@@ -63,6 +63,7 @@ test("every route responds as described", async () => {
   await check("POST services/warnings", "", web.Spec);
   await check("GET store");
   await check("POST nodes/{id}/drain/images", "nodes/worker-1/drain/images");
+  await check("POST images/replicate");
   await check("GET tasks/{id}/last-lines", `tasks/${await docker("service ps -q s_db")}/last-lines`);
   await docker("volume create spare");
   await check("DELETE projects/{project}/volumes/{name}", "projects/s/volumes/spare");

@@ -1,7 +1,10 @@
-/** /skein/v1: keeps the swarm's own images when the node that has them is removed. */
+/** /skein/v1: keeps the swarm's own images when the node that has them is removed or lost. */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf } from "../../base/errors.ts";
+import { replicateImages } from "../../engine/swarm/images/replicate.ts";
 import { unpullableImages } from "../../engine/swarm/images/uses.ts";
 import { imageCalls } from "../../swarm/calls/image-calls.ts";
+import { stackOf } from "../../swarm/specs/start-order.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { json } from "../http/reply.ts";
@@ -26,6 +29,16 @@ export function drainImageRoutes(api: SwarmApi): ApiRoute[] {
         }
       }
       return json({ failures });
+    }),
+
+    // Leaves each image that only the swarm has on two managers. With `stack`, only that stack's images count.
+    swarmRoute("POST", "/skein/v1/images/replicate", async ({ query, signal }) => {
+      const control = controlOf(api);
+      const nodes = (api.moveNodes ?? moveNodesOf)(control);
+      const stack = query.string("stack");
+      const services = control.services().filter(({ spec }) => stack === "" || stackOf(spec) === stack);
+      const fetch = (nodeId: string, task: Task) => nodes.fetchImage(nodeId, task, signal);
+      return json({ failures: await replicateImages(services, control.nodes(), fetch) });
     }),
   ];
 }
