@@ -34,7 +34,13 @@ export type EngineAddress =
       /** A Docker context's settings, instead of the directory `certs`. */
       readonly tls?: Pick<ConnectionOptions, "ca" | "cert" | "key" | "rejectUnauthorized">;
     }
-  | { readonly kind: "ssh"; readonly address: string; readonly agent: SshAgent }
+  | {
+      readonly kind: "ssh";
+      readonly address: string;
+      readonly agent: SshAgent;
+      /** Awaited before each request. It may lead the agent to another host. */
+      readonly prepare?: () => Promise<void>;
+    }
   /** Another node's engine, reached through a manager. It serves only the routes that are allowed remotely. */
   | { readonly kind: "node"; readonly via: EngineAddress; readonly node: string }
   /** Another node's engine, reached from inside a manager through the node's reverse tunnel. */
@@ -129,6 +135,7 @@ export async function exchange(
     : target.kind === "tcp" && target.tls;
   let timer: NodeJS.Timeout | undefined;
   try {
+    if (target.kind === "ssh") await target.prepare?.();
     const options = { ...(await transportOf(target, signal)), method, path, headers, signal };
     return await new Promise((resolve, reject) => {
       const sent = tls ? tlsRequest({ ...options, ...tls }) : plainRequest(options);

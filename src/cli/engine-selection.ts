@@ -1,8 +1,9 @@
-/** Decides which engine a command talks to. It never depends on whether an engine responds. */
+/** Decides which engine a command talks to. Only a context whose host is down leads elsewhere, within its swarm. */
 import { existsSync, realpathSync } from "node:fs";
 import { type EngineAddress, formatAddress, LOCAL_SOCKET, targetOf } from "../base/engine-client.ts";
 import { invalid } from "../base/errors.ts";
 import { contextTarget, currentContext } from "./docker-context.ts";
+import { withOtherLogins } from "./hosts/other-logins.ts";
 import { writeStderr } from "./output.ts";
 
 export const hostOption = [
@@ -58,7 +59,7 @@ export function chooseEngine(
     const notice = `using the local engine, not the current Docker context; for that, add --context ${name}`;
     return { target: targetOf(undefined, env), isDefault: true, ...(!isLocalContext(name, env) && { notice }) };
   }
-  const target = contextTarget(name, env);
+  const target = withOtherLogins(contextTarget(name, env));
   const notice = `using the Docker context "${name}" (${formatAddress(target)})`;
   return { target, isDefault: false, ...(context === undefined && { notice }) };
 }

@@ -148,7 +148,7 @@ class ControlMaster {
 
 /** Opens connections as sessions of one login. */
 class SharedLogin implements Disposable {
-  readonly #args: readonly string[];
+  #args: readonly string[];
   readonly #directory: string;
   readonly #masters: ControlMaster[] = [];
   readonly #connections = new Set<SshConnection>();
@@ -157,6 +157,12 @@ class SharedLogin implements Disposable {
   constructor(args: readonly string[], directory: string) {
     this.#args = args;
     this.#directory = directory;
+  }
+
+  redirect(args: readonly string[]): void {
+    this[Symbol.dispose]();
+    this.#args = args;
+    this.#hasUsersMaster = undefined;
   }
 
   async open(connection: SshConnection): Promise<void> {
@@ -190,7 +196,7 @@ class SharedLogin implements Disposable {
 
 /** Reuses connections, so that a command that polls logs in only once. */
 export class SshAgent extends Agent {
-  readonly #args: readonly string[];
+  #args: readonly string[];
   readonly #logins = new Semaphore(() => MAX_LOGINS);
   #shared: SharedLogin | undefined;
 
@@ -212,6 +218,13 @@ export class SshAgent extends Agent {
         shared[Symbol.dispose]();
       },
     };
+  }
+
+  /** Leads later connections to another address. No request may be under way. */
+  redirect(address: string): void {
+    this.#args = sshArguments(address);
+    this.closeIdleConnections();
+    this.#shared?.redirect(this.#args);
   }
 
   /** Closes the connections that are kept for later requests, because each occupies a session. */
