@@ -1,4 +1,4 @@
-# A database whose nightly dump goes to S3-compatible storage while it runs; docs/backups.md explains the jobs.
+# A database whose hourly dump goes to S3-compatible storage while it runs; docs/backups.md explains the jobs.
 version: "3.9"
 
 x-job: &job
@@ -98,13 +98,15 @@ services:
         restic backup --retry-lock 1h --host $$SERIES --tag $$tag --stdin-filename all.sql --stdin-from-command -- pg_dumpall
         # If a volume is mounted there. It comes second, so that every row in the dump has its file.
         [ ! -d /uploads ] || restic backup --retry-lock 1h --host $$SERIES --tag $$tag /uploads
-        restic forget --retry-lock 1h --host $$SERIES --group-by host,tags,paths --prune \
+        restic forget --retry-lock 1h --host $$SERIES --group-by host,tags,paths \
           --keep-within 7d --keep-daily 7 --keep-weekly 4 --keep-monthly 12
+        # Once a day, because it reads and rewrites much of the repository.
+        [ $$(date -u +%H) != 03 ] || restic prune --retry-lock 1h
     deploy:
       mode: replicated-job
       restart_policy: { condition: none }
       labels:
-        skein.schedule: "0 3 * * *"
+        skein.schedule: "0 * * * *"
 
   # Loads the dump into a new server in an empty directory, which replaces the volume only if this succeeds.
   restore:

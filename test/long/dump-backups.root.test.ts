@@ -24,7 +24,8 @@ const adapted = (text: string): string =>
     .replace("stack deploy", "stack deploy --resolve-image never")
     .replace("service update", "service update --no-resolve-image")
     .replace("image: adminer", "image: postgres:17\n    init: true\n    stop_signal: SIGTERM\n    command: sleep 9999")
-    .replace(/"0 \d \* \* \*"/g, "manual");
+    .replace('"0 * * * *"', "manual")
+    .replace("$$(date -u +%H)", "03");
 
 /** The manual's `export` applies to its later lines, but each line gets a shell of its own. */
 const inShell = (line: string) => `export REPOSITORY=s3:${bucket.url}; ${adapted(line)}`;

@@ -59,7 +59,8 @@ CMD ["httpd", "-f", "-p", "3000", "-h", "/www"]\n`,
 /** The files of the project, by their paths. `read` returns a page of the manual. */
 export const shopProject = (read = readPage) => ({
   ...application,
-  "pg-dump.yml": read("examples/pg-dump.yml"),
+  // A backup on the hour would collide with the tests' own.
+  "pg-dump.yml": read("examples/pg-dump.yml").replace('"0 * * * *"', '"@yearly"'),
   "compose.yaml": blockUnder("3.", "yaml", read("install.md")),
   ".env": blockUnder("3.", "ini", read("install.md")),
 });
