@@ -37,7 +37,12 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein hosts add --manager one --advertise-addr one=203.0.113.11 admin@one root@two:2222",
   ],
   "skein hosts upgrade": ["skein hosts upgrade", "skein hosts upgrade --package packages/ admin@one admin@two"],
-  "skein hosts remove": ["skein hosts remove --dry-run one", "skein hosts remove --context prod one"],
+  "skein hosts reboot": ["skein hosts reboot", "skein hosts reboot --dry-run admin@one"],
+  "skein hosts remove": [
+    "skein hosts remove --dry-run one",
+    "skein hosts remove --context prod one",
+    "skein hosts remove one --lost --empty shop_cache",
+  ],
   "skein https": ["skein https enable --email YOUR-EMAIL", "skein https ls"],
   "skein https enable": [
     "skein https enable --email YOUR-EMAIL",

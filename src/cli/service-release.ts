@@ -11,7 +11,12 @@ export interface SlotReleaseFlags {
   readonly yes?: boolean;
 }
 
-async function requestRelease(target: EngineAddress, slots: readonly SlotName[], hold: boolean, dryRun: boolean) {
+export async function requestRelease(
+  target: EngineAddress,
+  slots: readonly SlotName[],
+  hold: boolean,
+  dryRun: boolean,
+) {
   const [only] = slots.length === 1 && !dryRun ? slots : [];
   // Managers of 0.7 have only the route for one slot.
   const request = only

@@ -99,6 +99,15 @@ test("an upgrade restarts no container, fails no request and sends no alert", as
   await assertRows();
 });
 
+test("one command reboots all hosts, loses nothing and sends no alert", async () => {
+  const bootIds = () => Promise.all(servers.map((server) => server.run("cat /proc/sys/kernel/random/boot_id")));
+  const [before, earlierAlerts] = [await bootIds(), alerts("problems")];
+  assert.match(await follow("Reboot the hosts"), /admin@two +manager +shop_db.*Rebooted 3 hosts/s);
+  for (const id of await bootIds()) assert.ok(!before.includes(id));
+  await assertRows();
+  assert.deepEqual(alerts("problems"), earlierAlerts);
+});
+
 test("after the host of the database and the uploads is permanently lost, others restore them, and a new host replaces it", async () => {
   await type("skein job run shop_backup");
   for (const service of ["db", "app"]) await type(`skein service move shop_${service}.1 one`);
@@ -106,7 +115,11 @@ test("after the host of the database and the uploads is permanently lost, others
   await servers.shift()?.remove();
   await until("one is down", async () => /Down/.test(await firstServer().run("docker node ls")));
   const spare = await rent("spare");
-  assert.match(await follow("When a host fails"), /saved the swarm's state/);
+  const [remove = "", add = "", ...others] = commandsIn(blockUnder("When a host fails", "sh"));
+  assert.match(await type(`cd / && ${remove}`), /instead.*shop_backup +\d{4}-.*saved the swarm's state/s);
+  await assertRows();
+  assert.deepEqual(others, []);
+  await type(add);
   servers.push(spare);
   await assertRows();
   for (const key of (await swarmKeys()).split("\n")) assert.ok(!keys.includes(key));

@@ -134,7 +134,10 @@ test("while a node is down, the CA is left to the user; that node goes once its 
   );
   assert.deepEqual([await root(), (await tokens()).filter((token) => oldTokens.includes(token))], [oldRoot, []]);
 
-  await refused(`${REMOVE} worker --ignore data`, /worker is down, and has the data of db\.1.*release --hold db\.1/);
+  await refused(
+    `${REMOVE} worker --ignore data`,
+    /worker is down, and has the data of db\.1.*hosts remove worker --lost/,
+  );
   await shell("skein service release --hold db.1", `${REMOVE} worker`);
   assert.doesNotMatch(await nodes(), /worker/);
   assert.match(await shell("skein service ls db"), /db\.1 +pending .*held/);

@@ -180,11 +180,15 @@ cp /bin/busybox image/bin/
 for name in sh cat sleep httpd wget ping nslookup; do ln -sf busybox image/bin/$name; done
 tar -C image -c . | docker import --change 'STOPSIGNAL SIGINT' - box:1`;
 
+/** With `--keep-unit`, systemd-nspawn leaves a reboot to its caller. */
+const REBOOT_STATUS = 133;
+
 export class Machine {
   readonly name: string;
   readonly address: string;
   /** Its file system, as this machine sees it. */
   readonly root: string;
+  returnsFromReboot = true;
   readonly #id: string;
   readonly #site: string;
   readonly #cgroups: 1 | 2;
@@ -241,6 +245,11 @@ export class Machine {
     this.#nspawn.stdout?.on("data", hear);
     this.#nspawn.stderr?.on("data", hear);
     this.#ended = new Promise((resolve) => this.#nspawn?.once("exit", resolve));
+    this.#nspawn.once("exit", (code) => {
+      if (code !== REBOOT_STATUS) return;
+      this.#clear();
+      if (this.returnsFromReboot) void this.boot();
+    });
     await eventually(`${this.name} has booted`, async () => {
       if (this.#nspawn?.exitCode !== null) throw new Error(`${this.name} does not boot:\n${said}`);
       assert.match((await this.attempt("systemctl is-system-running")).stdout, state, said);

@@ -60,7 +60,7 @@ export function nameProblems(joining: readonly SurveyedHost[], swarm: ExistingSw
     if (other) return `${subject}, as ${other.session.login} has; ${remedy}`;
     const node = swarm?.nodes.find(isSame);
     if (!node) return [];
-    const removal = `${node.isManager ? `docker node demote ${node.id} && ` : ""}docker node rm ${node.id}`;
+    const removal = `skein hosts remove ${node.id} --lost`;
     return `${subject}, as the node ${node.id} has; ${remedy}${node.isReady ? "" : `. If it replaces that node, run: ${removal}`}`;
   });
 }

@@ -1,4 +1,4 @@
-/** Defines `skein hosts add`, `upgrade` and `remove`. Their code is loaded on demand. */
+/** Defines `skein hosts add`, `upgrade`, `reboot` and `remove`. Their code is loaded on demand. */
 import { Command, InvalidArgumentError, Option } from "commander";
 import { formatSubnet, parseIpv4Subnet } from "../../base/net/address.ts";
 import { defaultEncryptions } from "../../base/net/default-encryption.ts";
@@ -6,7 +6,6 @@ import { contextOption, hostOption } from "../engine-selection.ts";
 import { maxDowntimeOption } from "../volume-moves.ts";
 import { parseTimeout } from "../wait.ts";
 
-const NODE_TIMEOUT_MS = 180_000;
 const packageOption = [
   "--package <path>",
   "the package, or a directory of packages (default: built from this checkout)",
@@ -28,28 +27,29 @@ function parseContextName(name: string): string {
 }
 
 export function hostsCommand(): Command {
-  const command = new Command("hosts").description("add, upgrade and remove a swarm's hosts over SSH");
-  const subcommand = (usage: string, description: string, checks: readonly string[]) =>
-    command
-      .command(usage)
-      .description(description)
-      .option(
+  const command = new Command("hosts").description("add, upgrade, reboot and remove a swarm's hosts over SSH");
+  function subcommand(usage: string, description: string, checks: readonly string[], timeout = "3m") {
+    const added = command.command(usage).description(description);
+    if (checks.length > 0)
+      added.option(
         "--ignore <check>",
         `continue although this check fails: ${checks.join(", ")}`,
         (check, earlier?: string[]) => {
           if (!checks.includes(check)) throw new InvalidArgumentError(`expected one of ${checks.join(", ")}`);
           return repeatable(check, earlier);
         },
-      )
+      );
+    return added
       .addOption(
         new Option("--timeout <duration>", "how long to wait for each node; 0 for no limit")
           .argParser(parseTimeout)
-          .default(NODE_TIMEOUT_MS, "3m"),
+          .default(parseTimeout(timeout), timeout),
       )
       .option("--dry-run", "check the hosts, and only show the plan")
       .option("-y, --yes", "do not ask")
       .option(...hostOption)
       .option(...contextOption);
+  }
   subcommand("add <login...>", "install Skein on each [USER@]HOST[:PORT], and form or extend a swarm", [
     "space",
     "clocks",
@@ -83,11 +83,26 @@ export function hostsCommand(): Command {
   subcommand("upgrade [login...]", "upgrade these hosts, or all whose logins are remembered, one at a time", ["space"])
     .option(...packageOption)
     .action(async (logins, flags) => (await import("./upgrade.ts")).upgradeHosts(logins, flags));
+  subcommand(
+    "reboot [login...]",
+    "reboot these hosts, or all whose logins are remembered, one at a time",
+    [],
+    "10m",
+  ).action(async (logins, flags) => (await import("./reboot.ts")).rebootHosts(logins, flags));
   subcommand("remove <host>", "drain a host with its volumes and remove it, and replace the keys that a manager knew", [
     "data",
     "placement",
   ])
     .option(...maxDowntimeOption)
+    .option(
+      "--lost",
+      "the host is permanently lost: restore its volumes from their backups, and start their services elsewhere",
+    )
+    .option(
+      "--empty <volume>",
+      "with --lost, start without the data of this volume or host path; repeatable",
+      repeatable,
+    )
     .action(async (host, flags) => (await import("./remove.ts")).removeHost(host, flags));
   return command;
 }

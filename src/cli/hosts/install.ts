@@ -25,9 +25,9 @@ const installCommands: Record<string, string> = {
 const REPEAT_DEB = 'DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install "$file"';
 
 /** It also follows a failed upgrade, which restarts the previous version. */
-const unlockScript = (key: string): string => `for _ in $(seq 60); do
+export const unlockScript = (key: string, log: string): string => `for _ in $(seq 60); do
   case $(docker info --format '{{.Swarm.LocalNodeState}}' 2>/dev/null) in
-    locked) echo ${singleQuoted(key)} | docker swarm unlock >>log 2>&1 || true ;;
+    locked) echo ${singleQuoted(key)} | docker swarm unlock >>${log} 2>&1 || true ;;
     active) break ;;
   esac
   sleep 1
@@ -53,7 +53,7 @@ status=0
 (${host.isUnfinished ? REPEAT_DEB : installCommands[format]}) >log 2>&1 || status=$?
 # A host's policy can keep packages from starting services.
 [ $status != 0 ] || [ "$(daemon)" != "$before" ] || systemctl restart skeind.service >>log 2>&1 || status=$?
-${unlockKey && unlockScript(unlockKey)}
+${unlockKey && unlockScript(unlockKey, "log")}
 # rpm only warns when a script fails. After a rollback, the current release is not the package's.
 if [ $status != 0 ] || [ "$(readlink /usr/lib/skein/current)" = "$release" ]; then tail -n 15 log >&2; exit 1; fi
 echo ${checksum} >${INSTALLED_CHECKSUM}`;

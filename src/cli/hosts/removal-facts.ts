@@ -3,19 +3,18 @@ import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { anything, bool, dict, list, str, struct } from "../../base/go-json.ts";
 import { networkFileSystems } from "../../base/storage/network-file-systems.ts";
 import { TASK_LABEL } from "../../engine/swarm/task-label.ts";
+import type { StatusView } from "../../diagnostics/inspect/types.ts";
 import type { VolumeMovePlan } from "../../swarm/volumes/move-views.ts";
 import { volumesOn } from "../drain-volumes.ts";
 import { previewDrain } from "../moves.ts";
 import { fetchMovePlan } from "../volume-moves.ts";
+import { constraintNaming, listSwarmServices } from "./services.ts";
 import type { ListedNode } from "./swarm.ts";
 
 const volumesShape = struct({
   Volumes: list(struct({ Name: str, Driver: str, Labels: dict(str), Options: dict(str), Status: dict(anything) })),
 });
 const containersShape = list(struct({ Labels: dict(str), Mounts: list(struct({ Name: str, RW: bool })) }));
-const servicesShape = list(
-  struct({ Spec: struct({ Name: str, TaskTemplate: struct({ Placement: struct({ Constraints: list(str) }) }) }) }),
-);
 
 /** The volumes on a host's own disk. An anonymous one counts only if a standalone container has it. */
 async function localVolumes(host: EngineAddress): Promise<string[]> {
@@ -29,15 +28,6 @@ async function localVolumes(host: EngineAddress): Promise<string[]> {
     .map(({ Name }) => Name);
 }
 
-async function servicesTiedTo(manager: EngineAddress, { id, name }: ListedNode): Promise<string[]> {
-  const naming = [`node.id==${id}`, `node.hostname==${name}`].map((text) => text.toLowerCase());
-  return servicesShape(await call(manager, { path: "/services" }), "")
-    .filter(({ Spec }) =>
-      Spec.TaskTemplate.Placement.Constraints.some((text) => naming.includes(text.replace(/\s/g, "").toLowerCase())),
-    )
-    .map(({ Spec }) => Spec.Name);
-}
-
 /** The node must be up. */
 export async function readDrainFacts(manager: EngineAddress, node: ListedNode) {
   const { slots, left } = await volumesOn(manager, node.id);
@@ -48,6 +38,13 @@ export async function readDrainFacts(manager: EngineAddress, node: ListedNode) {
   return {
     preview: await previewDrain(manager, node.id, node.name, plans, undefined),
     leftovers: { unpinned: left, volumes: volumes.filter((name) => !moved.includes(name)) },
-    tied: await servicesTiedTo(manager, node),
+    tied: (await listSwarmServices(manager)).flatMap((service) =>
+      constraintNaming(service, node) ? service.name : [],
+    ),
   };
+}
+
+export async function wasDemoted(manager: EngineAddress, { id }: ListedNode): Promise<boolean> {
+  const { swarm } = (await call(manager, { path: "/skein/v1/status" })) as StatusView;
+  return swarm.nodes?.some((node) => node.id === id && node.wasManager) ?? false;
 }

@@ -1,4 +1,5 @@
 /** Decides whether a host can be removed, and describes the steps. This file does no I/O. */
+import { shellWord } from "../../base/quoting.ts";
 import { count } from "../../base/text.ts";
 import type { DrainVolumes, VolumeMovePlan } from "../../swarm/volumes/move-views.ts";
 import type { DrainPreview } from "../drain-preview.ts";
@@ -25,12 +26,13 @@ export function quorumProblems(node: Member, nodes: readonly Member[]): string[]
 }
 
 /** A host that is down cannot hand over its data, so the user must give that up. */
-export const pinProblems = ({ name }: Member, slots: DrainVolumes["slots"]): string[] =>
-  slots.map(
-    (slot) =>
-      `${name} is down, and has the data of ${nameOfSlot(slot)}; bring it back, or give up that data with ` +
-      `skein service release --hold ${nameOfSlot(slot)} and restore a backup`,
-  );
+export function pinProblems({ name }: Member, slots: DrainVolumes["slots"]): string[] {
+  if (slots.length === 0) return [];
+  return [
+    `${name} is down, and has the data of ${slots.map(nameOfSlot).join(", ")}; bring it back, or if it is permanently ` +
+      `lost, run: skein hosts remove ${shellWord(name)} --lost`,
+  ];
+}
 
 export const moveProblems = (plans: readonly VolumeMovePlan[]): string[] =>
   plans.filter(({ refusals }) => refusals.length > 0).map(refusalOf);

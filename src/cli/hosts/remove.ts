@@ -1,11 +1,11 @@
 /** `skein hosts remove`. Every step follows from the swarm's present state, so a second run completes an interrupted one. */
 import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { conflict, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { list, str, struct } from "../../base/go-json.ts";
 import { confirmChange } from "../confirm.ts";
 import { drainPreviewText } from "../drain-preview.ts";
 import { moveAllSlots, volumesOn } from "../drain-volumes.ts";
 import { print } from "../follow.ts";
+import { imageFailuresShape, keepImagesOnTwoManagers } from "../image-replicas.ts";
 import { drainAndWait } from "../moves.ts";
 import { writeStderr, writeStdout } from "../output.ts";
 import { nameOfSlot, type VolumeMoveFlags } from "../volume-moves.ts";
@@ -14,8 +14,10 @@ import { contextsLeadingTo, redirectContext } from "./context.ts";
 import { refuseProblems, type SurveyedHost, surveyHosts } from "./facts.ts";
 import { knownLogins, selectedSwarm } from "./find-swarm.ts";
 import { forgetLogin } from "./logins.ts";
+import { LostHost, listSlots } from "./lost.ts";
+import { unresponsiveAddresses } from "./other-logins.ts";
 import { type HostsFlags, unlessIgnored } from "./preflight.ts";
-import { readDrainFacts } from "./removal-facts.ts";
+import { readDrainFacts, wasDemoted } from "./removal-facts.ts";
 import {
   dataProblems,
   managersNote,
@@ -37,13 +39,16 @@ import {
   waitForSuccess,
 } from "./swarm.ts";
 
-type RemoveFlags = HostsFlags & Pick<VolumeMoveFlags, "maxDowntime">;
+interface RemoveFlags extends HostsFlags, Pick<VolumeMoveFlags, "maxDowntime"> {
+  readonly lost?: boolean;
+  readonly empty?: readonly string[];
+}
 
 interface Removal {
   readonly swarm: ExistingSwarm;
   /** A manager that stays. */
   readonly manager: EngineAddress;
-  /** Undefined if only the rotation of an earlier run is left. */
+  /** Undefined if an earlier run has removed it. */
   readonly node: ListedNode | undefined;
   /** The host to remove and the managers that stay, as far as logins lead to them. */
   readonly host: SurveyedHost | undefined;
@@ -52,9 +57,9 @@ interface Removal {
   readonly formerManager: string | undefined;
   /** The Docker contexts that lead to the host. */
   readonly contexts: readonly string[];
+  /** Set with `--lost`. */
+  readonly lost: LostHost | undefined;
 }
-
-const failuresShape = struct({ failures: list(struct({ service: str, reason: str })) });
 
 /** Finds a node by its ID, its host name or its login. */
 async function findNode(sessions: HostSessions, swarm: ExistingSwarm, given: string) {
@@ -77,12 +82,48 @@ async function logInTo(sessions: HostSessions, node: ListedNode, login: string |
   return found;
 }
 
+/** A host whose daemon has merely stopped still has its data. One that was reinstalled is another host. */
+async function respondingProblems(sessions: HostSessions, node: ListedNode, login: string | undefined) {
+  if (node.isReady)
+    return [`${node.name} responds, so it is not lost; without --lost, its data is moved to other hosts`];
+  if (!login || unresponsiveAddresses.has(`ssh://${login}`)) return [];
+  const [host] = await surveyHosts(sessions, [login]).catch(() => []);
+  if (!host?.hasMembership || (host.engine?.nodeId || node.id) !== node.id) return [];
+  return [
+    `${node.name} responds at ${login}, so its data may be intact; see journalctl -u skeind there. To give it up, switch it off`,
+  ];
+}
+
+/** A removed node whose data still keeps a service down. A new host may have taken its name. */
+async function findRemovedNode({ manager }: ExistingSwarm, given: string) {
+  return (await listSlots(manager))
+    .flatMap(({ volumes }) =>
+      volumes.flatMap(({ node, pin }) => (node && ["pinned", "held"].includes(pin) ? node : [])),
+    )
+    .find(({ id, name, state }) => state === "removed" && [id, name].includes(given));
+}
+
 async function planRemoval(sessions: HostSessions, given: string, flags: RemoveFlags): Promise<Removal> {
-  const swarm = await selectedSwarm(sessions, flags);
+  const swarm = await selectedSwarm(sessions, flags).catch((error) => {
+    if (!/does not have a leader/.test(messageOf(error))) throw error;
+    throw new SkeinError(
+      "unavailable",
+      `no host was changed, because the managers have no quorum: ${messageOf(error)}`,
+      {
+        hint: "if most managers are permanently lost, first run on one that is left: docker swarm init --force-new-cluster",
+      },
+    );
+  });
   if (!swarm) throw invalid("found no running swarm; choose one with --context");
-  const { node, login } = await findNode(sessions, swarm, given);
-  const formerManager = node && (node.isManager || node.isMember) ? node.name : swarm.pendingRotation;
-  if (!node && !formerManager) throw notFound(`the swarm has no node ${given}; see docker node ls`);
+  const removed = flags.lost ? await findRemovedNode(swarm, given) : undefined;
+  const found = await findNode(sessions, swarm, given);
+  const { node, login } = removed && !found.node?.isDown ? { node: undefined, login: undefined } : found;
+  const knowsKeys = node && (node.isManager || node.isMember || (await wasDemoted(swarm.manager, node)));
+  const formerManager = knowsKeys ? node.name : swarm.pendingRotation;
+  const hasStarts = flags.lost && swarm.pendingStarts.length > 0;
+  if (!node && !formerManager && !removed && !hasStarts)
+    throw notFound(`the swarm has no node ${given}; see docker node ls`);
+  if (node && flags.lost) refuseProblems(await respondingProblems(sessions, node, login));
   if (node) refuseProblems(quorumProblems(node, swarm.nodes));
   const logins = knownLogins(swarm);
   const keepers: SurveyedHost[] = [];
@@ -92,7 +133,9 @@ async function planRemoval(sessions: HostSessions, given: string, flags: RemoveF
   if (!manager) throw invalid(`${node?.name} cannot remove itself; select another manager, as with -H ssh://USER@HOST`);
   const [host] = node ? await logInTo(sessions, node, login) : [];
   const contexts = login && keepers.length > 0 ? contextsLeadingTo(`ssh://${login}`) : [];
-  return { swarm, manager, node, host, keepers, formerManager, contexts };
+  const { id, name } = node ?? removed ?? { id: given, name: given };
+  const lost = flags.lost ? new LostHost(swarm, { id, name }, flags.empty ?? [], flags.timeout) : undefined;
+  return { swarm, manager, node, host, keepers, formerManager, contexts, lost };
 }
 
 /** Throws if data or a service would be lost. Returns the table of the tasks. */
@@ -127,7 +170,7 @@ function stepsOf({ swarm, node, keepers: [keeper], formerManager, contexts }: Re
 async function drain(manager: EngineAddress, node: ListedNode, { maxDowntime }: RemoveFlags): Promise<void> {
   // A job's image, or a rollback's, may exist only on the manager that built it.
   const path = `/skein/v1/nodes/${node.id}/drain/images`;
-  const { failures } = failuresShape(await call(manager, { method: "POST", path, timeoutMs: 0 }), "");
+  const { failures } = imageFailuresShape(await call(manager, { method: "POST", path, timeoutMs: 0 }), "");
   for (const { service, reason } of failures)
     writeStderr(`warning: failed to copy an image of ${service}; build and deploy it again: ${reason}\n`);
   await moveAllSlots(manager, node.id, { ...(maxDowntime !== undefined && { maxDowntime }) });
@@ -179,29 +222,46 @@ async function replaceKeys({ swarm, manager, keepers, formerManager }: Removal, 
 }
 
 async function applyRemoval(removal: Removal, flags: RemoveFlags): Promise<string[]> {
-  const { swarm, manager, node, host, keepers, formerManager, contexts } = removal;
+  const { swarm, manager, node, host, keepers, formerManager, contexts, lost } = removal;
   if (node?.isReady) await drain(manager, node, flags);
+  for (const name of contexts) {
+    redirectContext(name, `ssh://${keepers[0]?.session.login}`);
+    print(`The Docker context ${name} now leads to ${keepers[0]?.name}.`);
+  }
+  const failures = (await lost?.recover()) ?? [];
   if (formerManager) await setSwarmLabel(manager, PENDING_ROTATION, formerManager);
-  for (const name of contexts) redirectContext(name, `ssh://${keepers[0]?.session.login}`);
   if (node) {
     await removeNode(removal, node, flags.timeout);
     forgetLogin(swarm.id, node.id);
+    await keepImagesOnTwoManagers(manager);
   }
+  const unfinished = [...failures, ...((await lost?.advice()) ?? [])];
+  if (unfinished.length > 0) process.exitCode = 1;
   return [
     ...(node && !host ? [`If you use ${node.name} again, first run there: docker swarm leave --force`] : []),
     ...(formerManager ? await replaceKeys(removal, flags.timeout) : []),
+    ...(node
+      ? [`Take ${node.name} out of your domains' DNS records. If CI logs in to it, point CI to a remaining manager.`]
+      : []),
+    ...(unfinished.length > 0 ? ["", ...unfinished] : []),
   ];
 }
 
 export async function removeHost(given: string, flags: RemoveFlags): Promise<void> {
+  if (flags.empty && !flags.lost) throw invalid("--empty needs --lost");
   using sessions = new HostSessions();
   const removal = await planRemoval(sessions, given, flags);
-  const { swarm, manager, node, formerManager } = removal;
-  const tasks = node ? await checkDrain(manager, node, flags) : `The removal of ${formerManager} is unfinished.\n`;
-  const steps = stepsOf(removal).map((step, index) => `${index + 1}. ${step}\n`);
-  writeStdout(`Swarm: ${swarm.id}\n\n${tasks}\n${steps.join("")}\n`);
+  const { swarm, manager, node, formerManager, lost } = removal;
+  const { text, steps: restores } = (await lost?.plan()) ?? {
+    text: node ? await checkDrain(manager, node, flags) : `The removal of ${formerManager} is unfinished.\n`,
+    steps: [],
+  };
+  const steps = [...restores, ...stepsOf(removal)].map((step, index) => `${index + 1}. ${step}\n`);
+  writeStdout(`Swarm: ${swarm.id}\n\n${text}\n${steps.join("")}\n`);
   if (flags.dryRun) return;
-  if (!flags.yes) await confirmChange(node ? `Remove ${node.name}?` : "Finish it?");
+  if (!flags.yes && steps.length > 0) await confirmChange(node ? `Remove ${node.name}?` : "Finish it?");
+  if (lost && (await listNodes(manager)).some(({ id, isDown }) => id === node?.id && !isDown))
+    refuseProblems([`${node?.name} has returned`]);
   const remaining = await applyRemoval(removal, flags).catch((error) => {
     throw new SkeinError("unavailable", messageOf(error), {
       hint: "fix the cause, and repeat the command to continue",

@@ -1,5 +1,6 @@
 /** Runs scripts on hosts through the user's `ssh`, with one login for each host. */
 import { once } from "node:events";
+import { rmSync } from "node:fs";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
 import { text } from "node:stream/consumers";
@@ -66,6 +67,13 @@ export class HostSession implements Disposable {
       throw invalid(`${this.login} must run commands without other output, as docker needs it, but printed: ${output}`);
     this.user = user;
     this.sshPort = Number(port) || this.sshPort;
+  }
+
+  /** Ends all connections first, because those of a host that has rebooted may hang. */
+  async logInAgain(): Promise<void> {
+    this[Symbol.dispose]();
+    rmSync(this.#socket.replaceAll("%%", "%"), { force: true });
+    await this.logIn();
   }
 
   /** Makes later scripts run as root. On a terminal, it asks for sudo's password if there is one. */

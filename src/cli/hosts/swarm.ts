@@ -15,6 +15,10 @@ import { schemaPlugin } from "../../swarm/specs/schema-version.ts";
 export const PENDING_MANAGERS = "skein-hosts.pending-managers";
 /** A label of the swarm: the manager after whose removal the keys have yet to be replaced, so that a second run finishes. */
 export const PENDING_ROTATION = "skein-hosts.pending-rotation";
+/** A label of the swarm: the services that `hosts remove --lost` has stopped, so that a second run starts them. */
+export const PENDING_STARTS = "skein-hosts.pending-starts";
+/** A label of a node: its availability before `hosts reboot` drained it, so that a second run restores that. */
+export const REBOOT_AVAILABILITY = "skein-hosts.reboot-availability";
 const POLL_MS = 1_000;
 const UPDATE_ATTEMPTS = 10;
 
@@ -32,7 +36,7 @@ const infoShape = struct({
 const versionShape = struct({ Components: list(struct({ Name: str, Version: str })) });
 const nodeShape = struct({
   ID: str,
-  Spec: struct({ Role: str }),
+  Spec: struct({ Role: str, Availability: str, Labels: dict(str) }),
   Description: struct({
     Hostname: str,
     TLSInfo: struct({ TrustRoot: str }),
@@ -88,6 +92,8 @@ export async function listNodes(manager: EngineAddress) {
     isManager: node.Spec.Role === "manager",
     /** It is a member of the managers' store. That begins after a promotion, and ends after a demotion. */
     isMember: ManagerStatus.Addr !== "",
+    availability: node.Spec.Availability,
+    availabilityBeforeReboot: node.Spec.Labels[REBOOT_AVAILABILITY],
     isLeader: ManagerStatus.Leader,
     isReady: Status.State === "ready",
     isDown: Status.State === "down",
@@ -139,6 +145,7 @@ export async function readExistingSwarm(manager: EngineAddress) {
     hasAutolock: Spec.EncryptionConfig.AutoLockManagers,
     pendingManagers: Spec.Labels[PENDING_MANAGERS]?.split(",") ?? [],
     pendingRotation: Spec.Labels[PENDING_ROTATION],
+    pendingStarts: Spec.Labels[PENDING_STARTS]?.split(",") ?? [],
     hasOwnRoot: readRoot(swarm).isOwn,
   };
 }

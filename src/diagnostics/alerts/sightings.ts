@@ -1,18 +1,19 @@
 /** Decides which of the current findings may become an alert, and how long each must last first. Pure. */
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { STOPPED_ON_REQUEST } from "../../swarm/manager/deciding/orchestrator/slots/stops.ts";
 import { stateOf, byAge } from "../../swarm/manager/common/tasks.ts";
 import { hasWaitingText } from "../../swarm/specs/start-order.ts";
 import { failureSpan, troubledTasks } from "../../swarm/status/failures.ts";
+import { REBOOT_SINCE } from "../../swarm/status/host-shutdown.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { CRASH_LOOP_FAILURES } from "../health/service-findings.ts";
 import type { Finding } from "../health/types.ts";
 import type { ServiceState } from "../rows/rows.ts";
 
 const LASTING_MS = 120_000;
-/** The time allowed for what is slow even when all is well: a first pull, or the reboot of a drained worker. */
+/** The time allowed for what is slow even when all is well: a first pull, or a planned reboot. */
 const SLOW_MS = 900_000;
 /** A service has stopped crashing after this many of its mean intervals between crashes. */
 const CALM_INTERVALS = 3;
@@ -44,7 +45,7 @@ export function sightingsOf(
       .filter(({ spec }) => spec?.availability === NodeSpec_Availability.DRAIN)
       .map(({ id }) => `node/${id}`),
   );
-  return findings.flatMap((finding) => {
+  const sightings = findings.flatMap((finding): ProblemSighting | ProblemSighting[] => {
     if (intended.has(finding.code)) return [];
     // The finding itself means that the errors have lasted.
     if (finding.code.startsWith("site-errors")) return { key: finding.id, finding, delayMs: 0 };
@@ -58,6 +59,10 @@ export function sightingsOf(
     const isMaintained = finding.code === "node-down" && drained.has(finding.id);
     return { key: finding.id, finding, delayMs: isMaintained ? SLOW_MS : LASTING_MS };
   });
+  // The label outlasts a command that was killed, so it counts only for as long as the delay.
+  const isRebooting = ({ spec }: Node) =>
+    Math.abs(now - Date.parse(spec?.annotations?.labels[REBOOT_SINCE] ?? "")) < SLOW_MS;
+  return swarm.nodes().some(isRebooting) ? sightings.map((sighting) => ({ ...sighting, delayMs: SLOW_MS })) : sightings;
 }
 
 /**

@@ -11,9 +11,11 @@ export const AFTER_LABEL = "skein.after";
 export const stackOf = (spec: ServiceSpec | undefined): string => spec?.annotations?.labels[STACK_LABEL] ?? "";
 
 /** The full names of the services that `spec` starts after. */
-export function prerequisitesOf(spec: ServiceSpec | undefined): string[] {
-  const own = stackOf(spec);
-  return (labelValue(spec?.annotations?.labels, AFTER_LABEL) ?? []).map(({ stack: named, name }) => {
+export const prerequisitesOf = (spec: ServiceSpec | undefined): string[] => prerequisitesIn(spec?.annotations?.labels);
+
+export function prerequisitesIn(labels: Readonly<Record<string, string>> | undefined): string[] {
+  const own = labels?.[STACK_LABEL] ?? "";
+  return (labelValue(labels, AFTER_LABEL) ?? []).map(({ stack: named, name }) => {
     const stack = named ?? (name.startsWith(`${own}_`) ? "" : own);
     return stack === "" ? name : `${stack}_${name}`;
   });

@@ -23,7 +23,7 @@ import { planHosts, setupPlanText } from "../../../../src/cli/hosts/plan.ts";
 import { quorumProblems, rotationObstacle } from "../../../../src/cli/hosts/removal-plan.ts";
 import { parseLogin } from "../../../../src/cli/hosts/session.ts";
 import { outdatedNodeProblems } from "../../../../src/cli/hosts/swarm.ts";
-import { inUpgradeOrder } from "../../../../src/cli/hosts/upgrade.ts";
+import { inUpgradeOrder } from "../../../../src/cli/hosts/in-turn.ts";
 import { VirtualClock } from "../../../support/virtual-clock.ts";
 
 const scratch = mkdtempSync(join(tmpdir(), "skein-hosts-test-"));
@@ -78,7 +78,7 @@ test("an unfit host is refused with the reason", () => {
 test("the name of a node is taken, and only one that is down may be replaced", () => {
   const problems = nameProblems([hostOf("A"), hostOf("b"), hostOf("c")], swarmOf());
   assert.deepEqual(
-    problems.map((problem) => problem.includes("docker node rm")),
+    problems.map((problem) => problem.includes("--lost")),
     [false, true],
   );
 });

@@ -1,7 +1,8 @@
 /** The leader's alerts on virtual time, with the real control loops and findings. */
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
-import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
+import { create } from "@bufbuild/protobuf";
+import { NodeSpec_Availability, NodeSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   NodeStatus_State,
   RestartPolicy_RestartCondition,
@@ -19,6 +20,7 @@ import type { Finding } from "../../../../src/diagnostics/health/types.ts";
 import { taskImage } from "../../../../src/diagnostics/rows/image-name.ts";
 import { volumeRecordsOf } from "../../../../src/diagnostics/rows/service-data.ts";
 import { type AlertMessage, storedAlertState } from "../../../../src/swarm/alert-records.ts";
+import { REBOOT_SINCE } from "../../../../src/swarm/status/host-shutdown.ts";
 import type { ControlApi } from "../../../../src/swarm/types.ts";
 import { seedRange } from "../../../support/long-form.ts";
 import { random } from "../../../support/random.ts";
@@ -449,4 +451,21 @@ test("the message about a job that hangs says why a run was skipped, and how to 
   const [report] = world.received[0]?.message.problems ?? [];
   assert.equal(report?.why, "the previous run was still active");
   assert.match(report?.remedy ?? "", /`skein job stop backup`.*`skein job run backup`/);
+});
+
+test("a planned reboot holds alerts back for 15 minutes, and no longer even if its label stays", async (t) => {
+  const world = await swarm(t);
+  const labels = { [REBOOT_SINCE]: new Date(world.clock.now()).toISOString() };
+  await world.store.update((tx) => {
+    const node = tx.get("node", "n2") ?? assert.fail();
+    tx.update("node", { ...node, spec: create(NodeSpecSchema, { annotations: { labels } }) });
+  });
+  await world.setNode("n2", { state: DOWN });
+  await world.run(14 * MINUTE);
+  assert.deepEqual(world.messages(), []);
+  await world.run(MINUTE + 10_000);
+  assert.deepEqual(world.messages(), ["+n2"]);
+  await world.setNode("n3", { state: DOWN });
+  await world.run(140_000);
+  assert.deepEqual(world.messages(), ["+n2", "+n3"]);
 });
