@@ -121,6 +121,9 @@ function startFindings(task: Task): Finding[] {
   return [finding("volume-start-warning", subject, { what, why, key: `start/${task.slot}` })];
 }
 
+const REMOVED_NODE_REMEDY =
+  "That node has been removed. If the data is needed, restore a backup. The warning ends with the task.";
+
 export function checkVolumes({ swarm, checked }: DoctorFacts): CheckOutcome {
   const anonymous = anonymousVolumeFindings({ swarm, checked });
   if (!swarm) return { ...needsManager, findings: anonymous };
@@ -135,9 +138,15 @@ export function checkVolumes({ swarm, checked }: DoctorFacts): CheckOutcome {
     const subject = aboutService(service.id, nameOf(service));
     const moved = tasks
       .filter(({ volumeWarning }) => volumeWarning)
-      .map(({ volumeWarning: why, slot }) =>
-        finding("volume-left", subject, { what: `task ${slot} has left its volume`, why, key: `${slot}` }),
-      );
+      .map(({ volumeWarning: why, slot, predecessor }) => {
+        const found = finding("volume-left", subject, {
+          what: `task ${slot} has left its volume`,
+          why,
+          key: `${slot}`,
+        });
+        const isRemoved = predecessor && !swarm.nodes.some(({ id }) => id === predecessor.nodeId);
+        return isRemoved ? { ...found, remedy: REMOVED_NODE_REMEDY } : found;
+      });
     // The default pin leaves out a volume with options, which may still be on one node's disk.
     const isExternal = (source: string) => service.volumesWithOptions.includes(source);
     const exposed = stays(service)

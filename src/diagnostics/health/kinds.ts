@@ -11,7 +11,8 @@ const GOSSIP_PORT = "Allow TCP and UDP port 7946 between all nodes.";
 const FIREWALLS = "in the hosts' firewalls and in any firewall or security group between them";
 const NODE_MEMORY =
   "The host ran out of memory. Find what uses it with `docker stats` there, and fix that or give it a memory limit. Otherwise add memory, or move services to another node.";
-const START_NODE = `Start it and see ${DAEMON_LOG} there; it must reach the managers on TCP port 2377.` as const;
+const ABSENT_NODE =
+  `Check that it runs, and see ${DAEMON_LOG} there; it must reach the managers on TCP port 2377. If it is permanently lost, run \`skein hosts remove {name} --lost\`.` as const;
 const REJOIN = "run the command from `docker swarm join-token` on it again, without leaving,";
 const TASKS = "`docker service ps --no-trunc {name}`";
 
@@ -39,11 +40,7 @@ export const trackedKinds = {
     "bad",
     `If the advertised address is right, route it and allow the swarm's ports. Otherwise ${REJOIN} with an \`--advertise-addr\` that all nodes reach. Behind NAT, that takes a one-to-one mapping or a VPN.`,
   ),
-  "node-down": kind(
-    "nodes",
-    "bad",
-    `${START_NODE} If it is permanently lost, run \`docker node rm {name}\`, which deletes its labels and revokes its certificate.`,
-  ),
+  "node-down": kind("nodes", "bad", ABSENT_NODE),
   "node-inactive": kind(
     "nodes",
     "warn",
@@ -64,11 +61,7 @@ export const trackedKinds = {
     "warn",
     "Give those nodes the kernel or engine that the network needs, or keep such tasks off them.",
   ),
-  "manager-unreachable": kind(
-    "quorum",
-    "bad",
-    `${START_NODE} If it is permanently lost, run \`docker node demote {name}\`.`,
-  ),
+  "manager-unreachable": kind("quorum", "bad", ABSENT_NODE),
   "managers-even": kind(
     "quorum",
     "warn",
@@ -143,14 +136,18 @@ export const trackedKinds = {
   "service-data-unavailable": kind(
     "services",
     "bad",
-    "Bring {node} back with its disk. If another node has the data, see `skein service ls {name}` and choose it with `skein service repin`. If the data is lost, run `skein service release --hold {name}.{slot}` and restore a backup.",
+    "Bring {node} back with its disk. If another node has the data, see `skein service ls {name}` and choose it with `skein service repin`. If that host is permanently lost, run `skein hosts remove {node} --lost`.",
   ),
   "service-start-held": kind(
     "services",
     "bad",
     "A task's start could lose data. Follow the message, which `docker service ps --no-trunc {name}` shows in full.",
   ),
-  "service-data-held": kind("services", "bad", "Run the job that restores its volumes."),
+  "service-data-held": kind(
+    "services",
+    "bad",
+    "Run a job that restores its volumes, or start it without their data: `skein service release {name}.{slot}`.",
+  ),
   "service-resources": kind("services", "bad", "Lower the service's reservations, or add a node."),
   "service-placement": kind("services", "bad", "Change the service's placement, or add a node that fits it."),
   "service-memory": kind("services", "bad", "Raise the limit: `docker service update --limit-memory SIZE {name}`."),

@@ -29,11 +29,15 @@ export function quorumOf(nodes: readonly Node[]) {
   return { managers: managers.length, reachable, spare: Math.max(0, reachable - Math.floor(managers.length / 2) - 1) };
 }
 
+const RUNNING_MANAGER_REMEDY =
+  "Its daemon still reports to the leader. See `docker info` and `journalctl -u skeind` there, and allow TCP port 2377 between the managers.";
+
 function nodeFinding(node: Node, spare: number): Finding | undefined {
   const { reachable, state, message, availability } = nodeRow(node, []);
   if (reachable === false) {
     const why = spare > 0 ? `${count(spare, "more manager")} may fail` : "if one more fails, nothing can be changed";
-    return finding("manager-unreachable", subjectOf(node), { what: "manager is not reachable", why });
+    const found = finding("manager-unreachable", subjectOf(node), { what: "manager is not reachable", why });
+    return state === "ready" ? { ...found, remedy: RUNNING_MANAGER_REMEDY } : found;
   }
   if (state !== "ready") return finding("node-down", subjectOf(node), { what: `node is ${state}`, why: message });
   return availability === "active"

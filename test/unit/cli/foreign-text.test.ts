@@ -65,7 +65,7 @@ test("commands print only through the functions that escape", () => {
 
 test("a node's name is one argument of a suggested command", () => {
   for (const name of ["worker-1", "a; echo b", "$(echo b)", "a' 'b", "*"]) {
-    const [, argument] = /`docker node rm (.*)`/.exec(nodeDown(name).remedy) ?? [];
+    const [, argument] = /`skein hosts remove (.*) --lost`/.exec(nodeDown(name).remedy) ?? [];
     assert.equal(execFileSync("sh", ["-c", `printf '<%s>' ${argument}`], { encoding: "utf8" }), `<${name}>`);
   }
 });

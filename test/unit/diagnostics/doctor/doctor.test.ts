@@ -437,3 +437,15 @@ test("the remedy of a blocked port has the commands of the receiving node's fire
   );
   for (const firewalls of [[], undefined]) assert.match(remedy("gossip-tcp", firewalls), /^Allow TCP port 7946 [^`]*$/);
 });
+
+test("a task that has left its volume is advised to return only to a node that exists", () => {
+  const mounts = [{ type: Mount_Type.VOLUME, source: "data", target: "/data" }];
+  const remedyAfter = (nodeId: string) => {
+    const spec = { runtime: { case: "container" as const, value: { mounts } } };
+    const task = create(TaskSchema, { serviceId: "s", spec, volumeWarning: "data left", predecessor: { nodeId } });
+    const { findings } = report({ swarm: { services: [create(ServiceSchema, { id: "s" })], tasks: [task] } });
+    return findings.find(({ code }) => code === "volume-left")?.remedy ?? "";
+  };
+  assert.match(remedyAfter("b"), /^Constrain/);
+  assert.match(remedyAfter("gone"), /has been removed/);
+});

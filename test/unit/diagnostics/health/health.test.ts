@@ -91,8 +91,18 @@ const problems: [string, RegExp, Record<string, object>][] = [
   ],
   [
     "manager-unreachable",
-    /^node m3: manager is not reachable.*docker node demote m3/,
+    /^node m3: manager is not reachable.*still reports to the leader/,
     { nodes: [manager("m2"), manager("m3", RaftMemberStatus_Reachability.UNREACHABLE)] },
+  ],
+  [
+    "manager-unreachable",
+    /^node m3: manager is not reachable.*skein hosts remove m3 --lost/,
+    {
+      nodes: [
+        manager("m2"),
+        { ...manager("m3", RaftMemberStatus_Reachability.UNREACHABLE), status: { state: NodeStatus_State.DOWN } },
+      ],
+    },
   ],
   ["node-down", /^node w1: node is down/, { nodes: [node("w1", { status: { state: NodeStatus_State.DOWN } })] }],
   [
