@@ -1,5 +1,6 @@
 /** What `service ps` shows for a pinned task that none of its data's nodes takes. This module is pure. */
 import type { Node, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { shellWord } from "../../../../../base/quoting.ts";
 import { nodeNameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { KnownCopies } from "../../../../volumes/copies.ts";
@@ -43,8 +44,9 @@ export function pinWaitText(
   if (allowed.some(({ node }) => !isInvalid(node))) return `${waiting}: ${explanation}`;
   const split = allowed.length === 0 && splitDataWait(bound, name, view);
   if (split) return split;
-  if (bound.flat().some(({ nodeId }) => isLost(view.get("node", nodeId))))
-    return `${waiting}; if that node is lost, 'skein service release ${name}.${slot}' starts without the data`;
+  const lost = bound.flat().find(({ nodeId }) => isLost(view.get("node", nodeId)));
+  if (lost)
+    return `${waiting}; if that node is lost, run 'skein hosts remove ${shellWord(lost.hostname || lost.nodeId)} --lost'`;
   const move = bound.flat().some(({ source }) => isBindPath(source))
     ? ""
     : `, or run 'skein service move ${name}.${slot}'`;

@@ -201,7 +201,7 @@ test("stay: the task is pending while its node is down, and starts there after t
   assert.match(
     taskError(world.task(db)),
     new RegExp(
-      `^waiting for node ${nodeId}, which has volume data; if that node is lost, 'skein service release \\w+.1'`,
+      `^waiting for node ${nodeId}, which has volume data; if that node is lost, run 'skein hosts remove \\S+ --lost'`,
     ),
   );
   world.stopMs = 10_000;
@@ -310,7 +310,7 @@ test("release: refused while the task runs; after the node's removal it moves wi
   assert.match(
     taskError(world.task(db)),
     new RegExp(
-      `^waiting for removed node ${nodeId}, which has volume data; if that node is lost, 'skein service release \\w+.1'`,
+      `^waiting for removed node ${nodeId}, which has volume data; if that node is lost, run 'skein hosts remove \\S+ --lost'`,
     ),
   );
   await world.control.releaseSlots([{ serviceId: db.id, slot: 1n }]);
@@ -321,7 +321,7 @@ test("release: refused while the task runs; after the node's removal it moves wi
   assert.match(
     taskError(world.task(db)),
     new RegExp(
-      `^waiting for node ${moved}, which has volume data; if that node is lost, 'skein service release \\w+.1'`,
+      `^waiting for node ${moved}, which has volume data; if that node is lost, run 'skein hosts remove \\S+ --lost'`,
     ),
   );
 });

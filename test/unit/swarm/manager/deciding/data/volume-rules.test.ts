@@ -76,7 +76,7 @@ test("only a plain volume that the service writes pins it", async (t) => {
   assert.match(
     errors(world, db),
     new RegExp(
-      `^waiting for node ${nodeId}, which has volume own; if that node is lost, 'skein service release \\w+.1'`,
+      `^waiting for node ${nodeId}, which has volume own; if that node is lost, run 'skein hosts remove \\S+ --lost'`,
     ),
   );
   await world.regain(nodeId);
