@@ -7,7 +7,7 @@ import {
   modelTask,
   needsSingleWriter,
   pinnedBy,
-} from "../../src/swarm/manager/deciding/data/pins/pinned.ts";
+} from "../../src/swarm/manager/deciding/records/pinned.ts";
 import { pinRecordOf } from "../../src/swarm/manager/deciding/data/pins/records.ts";
 import { listedPrograms } from "../../src/swarm/manager/deciding/data/pins/writer-lists.ts";
 import { programKey } from "../../src/swarm/manager/deciding/data/writers/servers.ts";

@@ -1,5 +1,5 @@
 /**
- * Measures how many faults in the orchestrator and the scheduler the default seeds find:
+ * Measures how many faults in the planner and the scheduler the default seeds find:
  *
  *     bin/node test/sim/mutate.ts [--seed N] [--count N] [--rounds N] [ID…]
  *     bin/node test/sim/mutate.ts --rules [PATTERN…]
@@ -77,8 +77,7 @@ const parsed = (file: string): ts.SourceFile =>
 
 const oneLine = (node: ts.Node): string => node.getText().replace(/\s+/g, " ");
 
-function located({ clause, file: name, from, to, seed }: RuleMutation): Mutation {
-  const file = `orchestrator/${name}`;
+function located({ clause, file, from, to, seed }: RuleMutation): Mutation {
   const find = (node: ts.Node): ts.Node | undefined =>
     ts.isExpression(node) && oneLine(node) === from ? node : node.forEachChild(find);
   const node = find(parsed(file)) ?? assert.fail(`${file} no longer has \`${from}\`, for "${clause}"`);
@@ -113,7 +112,7 @@ const { values, positionals: ids } = parseArgs({
 });
 const all = values.rules
   ? ruleMutations.map(located)
-  : globSync("{orchestrator,scheduler}/**/*.ts", { cwd: MANAGER }).flatMap(mutationsIn);
+  : globSync("{records,plan,orchestrator,scheduler}/**/*.ts", { cwd: MANAGER }).flatMap(mutationsIn);
 
 function choose(): Mutation[] {
   const matching = (id: string) => all.filter((mutation) => mutation.id.includes(id));

@@ -2,7 +2,7 @@
 
 export interface RuleMutation {
   readonly clause: string;
-  /** Below `src/swarm/manager/deciding/orchestrator`. */
+  /** Below `src/swarm/manager/deciding`. */
   readonly file: string;
   /** An expression without side effects, and what replaces its first occurrence. */
   readonly from: string;
@@ -11,14 +11,14 @@ export interface RuleMutation {
   readonly seed?: number;
 }
 
-const RECORD = "rollouts/record.ts";
-const TRIAL = "rollouts/trial.ts";
-const BATCH = "rollouts/batch.ts";
-const KEPT = "rollouts/earlier-version.ts";
-const STARTED = "rollouts/started-data.ts";
-const TARGET = "rollouts/rollback-target.ts";
-const BUDGET = "slots/budget.ts";
-const RUN = "updates/update-run.ts";
+const RECORD = "records/rollout.ts";
+const TRIAL = "plan/rollouts/trial.ts";
+const BATCH = "plan/rollouts/batch.ts";
+const KEPT = "plan/rollouts/earlier-version.ts";
+const STARTED = "plan/rollouts/started-data.ts";
+const TARGET = "plan/rollouts/rollback-target.ts";
+const BUDGET = "plan/slots/budget.ts";
+const RUN = "plan/updates/update-run.ts";
 const CANNOT_BE_KEPT = "hasStoppedWorking(model, world) || !canRunAgain(model, world)";
 
 const mutation = (clause: string, file: string, from: string, to: string, seed?: number): RuleMutation => ({
@@ -76,11 +76,11 @@ export const ruleMutations: readonly RuleMutation[] = [
     39,
   ),
   mutation("3: broken slots go first", BUDGET, "!isWorking(slot, world)", "false", 43),
-  mutation("3: they do not join the batch", "service.ts", "!isWorking(slot, world)", "false", 43),
+  mutation("3: they do not join the batch", "plan/service.ts", "!isWorking(slot, world)", "false", 43),
   mutation("3: their failures wait for the working slots", RUN, "this.#alreadyBroken.has(key)", "false", 43),
   mutation("3: and then count", RUN, "this.#deferred.size > 0", "false", 43),
   mutation("4: an unreached slot keeps its version", KEPT, CANNOT_BE_KEPT, "true", 35),
-  mutation("4: its restarts use no attempt", "slots/steps.ts", "!isKeptForTrial(task, world)", "true", 35),
+  mutation("4: its restarts use no attempt", "plan/slots/steps.ts", "!isKeptForTrial(task, world)", "true", 35),
   mutation("4: a restart that ends early gets the spec", KEPT, CANNOT_BE_KEPT, "!canRunAgain(model, world)", 47),
   mutation(
     "4: so does one that never runs",
@@ -146,5 +146,5 @@ export const ruleMutations: readonly RuleMutation[] = [
     "true",
     87,
   ),
-  mutation("scaling down keeps the working slots", "slots/scaling.ts", "a.rank - b.rank", "0", 3),
+  mutation("scaling down keeps the working slots", "plan/slots/scaling.ts", "a.rank - b.rank", "0", 3),
 ];

@@ -2,7 +2,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServicePinView } from "../../diagnostics/inspect/types.ts";
 import { isRemovedPinned } from "../../swarm/manager/deciding/data/pins/commands.ts";
-import { pinnedBy, stays, allowsMultipleWriters } from "../../swarm/manager/deciding/data/pins/pinned.ts";
+import { pinnedBy, stays, allowsMultipleWriters } from "../../swarm/manager/deciding/records/pinned.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { dataWarnings, pinsOfService } from "../../swarm/volumes/pin-warnings.ts";

@@ -40,7 +40,7 @@ import { managerOf } from "./https.ts";
 import { specForApiVersion } from "./versions.ts";
 import { blockedUpdateWarnings } from "./blocked-update.ts";
 import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
-import { skippedVersionWarnings } from "../../swarm/manager/deciding/orchestrator/rollouts/rollback-target.ts";
+import { skippedVersionWarnings } from "../../swarm/manager/deciding/plan/rollouts/rollback-target.ts";
 import { otherVolumeWarnings } from "./start-warnings.ts";
 import { nameOf, stoppedText } from "../../swarm/status/names.ts";
 

@@ -2,8 +2,8 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { shown } from "../../base/text.ts";
 import { systemClock } from "../../base/time/clock.ts";
-import { stays } from "../../swarm/manager/deciding/data/pins/pinned.ts";
-import { nextTaskOf } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { stays } from "../../swarm/manager/deciding/records/pinned.ts";
+import { nextTaskOf } from "../../swarm/manager/deciding/plan/tasks/task.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";

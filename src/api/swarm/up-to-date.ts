@@ -1,9 +1,9 @@
 /** The task filter `_up-to-date`, by which Docker's CLI follows the progress of an update. Pure. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { getsNewTask } from "../../swarm/manager/deciding/orchestrator/slots/eligibility.ts";
-import { isDirty } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
-import { isUpdateUnderWay } from "../../swarm/manager/deciding/orchestrator/updates/update-status.ts";
+import { getsNewTask } from "../../swarm/manager/deciding/records/eligibility.ts";
+import { isDirty } from "../../swarm/manager/deciding/plan/tasks/task.ts";
+import { isUpdateUnderWay } from "../../swarm/manager/deciding/records/update-status.ts";
 import { stateOf } from "../../swarm/manager/common/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 

@@ -13,9 +13,9 @@ import {
   nestedVolumesOf,
   startProblems,
 } from "../../swarm/manager/deciding/data/moves/preflight.ts";
-import { slotKey } from "../../swarm/manager/deciding/data/moves/record.ts";
+import { slotKey } from "../../swarm/manager/deciding/records/move.ts";
 import { checkBeforeCopy } from "../../swarm/manager/deciding/data/pins/start-checks.ts";
-import { canCheck } from "../../swarm/manager/deciding/orchestrator/fetching/fetch-rules.ts";
+import { canCheck } from "../../swarm/manager/deciding/plan/fetching/fetch-rules.ts";
 import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/common/tasks.ts";
 import { hasFeature } from "../../swarm/specs/features.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../../swarm/status/names.ts";

@@ -2,7 +2,7 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { STOPPED_ON_REQUEST } from "../../swarm/manager/deciding/orchestrator/slots/stops.ts";
+import { STOPPED_ON_REQUEST } from "../../swarm/manager/deciding/plan/slots/stops.ts";
 import { stateOf, byAge } from "../../swarm/manager/common/tasks.ts";
 import { hasWaitingText } from "../../swarm/specs/start-order.ts";
 import { failureSpan, troubledTasks } from "../../swarm/status/failures.ts";

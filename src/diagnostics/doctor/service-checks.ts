@@ -3,7 +3,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatHostPort } from "../../base/net/host-port.ts";
 import { count, shown } from "../../base/text.ts";
-import { canBePinned, isPinTurnedOff, stays } from "../../swarm/manager/deciding/data/pins/pinned.ts";
+import { canBePinned, isPinTurnedOff, stays } from "../../swarm/manager/deciding/records/pinned.ts";
 import { storageName, storageOf } from "../../swarm/volumes/storage.ts";
 import { withComposeRemedy } from "../health/compose-remedies.ts";
 import { aboutService, type FindingSubject, finding } from "../health/findings.ts";

@@ -3,7 +3,7 @@ import { posix } from "node:path";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isLost, stateOf } from "../../swarm/manager/common/tasks.ts";
-import { allowsMultipleWriters } from "../../swarm/manager/deciding/data/pins/pinned.ts";
+import { allowsMultipleWriters } from "../../swarm/manager/deciding/records/pinned.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { storageName, storageOf } from "../../swarm/volumes/storage.ts";

@@ -13,13 +13,13 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { failuresOf, troubledTasks } from "../../swarm/status/failures.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
-import { isDirty, tasksBySlot } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { isDirty, tasksBySlot } from "../../swarm/manager/deciding/plan/tasks/task.ts";
 import { isOver, isDesiredRunning, stateOf, isJob, isLost, isSkeinNode } from "../../swarm/manager/common/tasks.ts";
 import { serviceStatuses, taskError } from "../../swarm/status/service-status.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
-import { isFinishedScript } from "../../swarm/manager/deciding/orchestrator/tasks/one-shot.ts";
+import { isFinishedScript } from "../../swarm/manager/deciding/plan/tasks/one-shot.ts";
 import { jobView } from "../../swarm/manager/deciding/jobs/status.ts";
 import { keepsRun } from "../../swarm/manager/deciding/jobs/record.ts";
 import type { JobView } from "../../swarm/manager/deciding/jobs/types.ts";

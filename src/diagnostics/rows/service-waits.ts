@@ -2,9 +2,9 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isDirty, tasksBySlot } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
-import { isUpdateWaiting } from "../../swarm/manager/deciding/orchestrator/updates/update-status.ts";
-import { meets, parseConstraints } from "../../swarm/manager/deciding/scheduler/constraints.ts";
+import { isDirty, tasksBySlot } from "../../swarm/manager/deciding/plan/tasks/task.ts";
+import { isUpdateWaiting } from "../../swarm/manager/deciding/records/update-status.ts";
+import { meets, parseConstraints } from "../../swarm/manager/deciding/records/constraints.ts";
 import {
   exitReason,
   isDesiredRunning,

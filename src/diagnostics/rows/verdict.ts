@@ -3,20 +3,20 @@ import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasAttemptFailed } from "../../swarm/manager/deciding/jobs/outcome.ts";
 import { hasNoReplicas, isOfCurrentRun, recordOf } from "../../swarm/manager/deciding/jobs/record.ts";
-import { isInCrashLoop, REPEATED_CRASHES } from "../../swarm/manager/deciding/orchestrator/tasks/crashes.ts";
-import { getsNewTask } from "../../swarm/manager/deciding/orchestrator/slots/eligibility.ts";
-import { stateSince, storedTimes, type TimeInputs } from "../../swarm/manager/deciding/orchestrator/inputs.ts";
-import { completionWindowMs, isFinishedScript } from "../../swarm/manager/deciding/orchestrator/tasks/one-shot.ts";
-import { hasExitedByItself } from "../../swarm/manager/deciding/orchestrator/tasks/restarts.ts";
-import { isDirty, tasksBySlot } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { isInCrashLoop, REPEATED_CRASHES } from "../../swarm/manager/deciding/plan/tasks/crashes.ts";
+import { getsNewTask } from "../../swarm/manager/deciding/records/eligibility.ts";
+import { stateSince, storedTimes, type TimeInputs } from "../../swarm/manager/deciding/plan/inputs.ts";
+import { completionWindowMs, isFinishedScript } from "../../swarm/manager/deciding/plan/tasks/one-shot.ts";
+import { hasExitedByItself } from "../../swarm/manager/deciding/records/restarts.ts";
+import { isDirty, tasksBySlot } from "../../swarm/manager/deciding/plan/tasks/task.ts";
 import {
   isRolledBack,
   isRollingBack,
   isUpdatePaused,
   isUpdateUnderWay,
   isUpdateWaiting,
-} from "../../swarm/manager/deciding/orchestrator/updates/update-status.ts";
-import { failedAttempt, lackOfRoom, trialWait } from "../../swarm/manager/deciding/orchestrator/slots/wait-texts.ts";
+} from "../../swarm/manager/deciding/records/update-status.ts";
+import { failedAttempt, lackOfRoom, trialWait } from "../../swarm/manager/deciding/plan/slots/wait-texts.ts";
 import {
   exitReason,
   isDesiredRunning,
@@ -33,7 +33,7 @@ import { failingCheckOf } from "../../swarm/status/service-status.ts";
 import { familiarImage, taskImage } from "./image-name.ts";
 import type { JobView, ServiceVerdict, VerdictCause } from "./types.ts";
 import { causeTexts, idleTexts } from "./verdict-text.ts";
-import { storedRollout, trialMs } from "../../swarm/manager/deciding/orchestrator/rollouts/record.ts";
+import { storedRollout, trialMs } from "../../swarm/manager/deciding/records/rollout.ts";
 
 /** Extra time for the leader to mark an update as completed after its monitor period has ended. */
 const COMPLETION_MS = 1_000;

@@ -1,6 +1,6 @@
 /** Defines the rows of each watch topic, and which of them a change affects. */
 import { invalid, notFound } from "../../base/errors.ts";
-import { stays } from "../../swarm/manager/deciding/data/pins/pinned.ts";
+import { stays } from "../../swarm/manager/deciding/records/pinned.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { blockedPathsByNode } from "../health/blocked-paths.ts";

@@ -19,7 +19,7 @@ import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
 import { sleep } from "../../base/time/clock.ts";
 import type { TaskCheck } from "../../swarm/calls/check-calls.ts";
-import { versionKey } from "../../swarm/manager/deciding/orchestrator/rollouts/version.ts";
+import { versionKey } from "../../swarm/manager/deciding/records/revision.ts";
 import { awaitsClient } from "../../swarm/specs/one-off.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 import {

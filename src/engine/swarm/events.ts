@@ -11,7 +11,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
-import { stays } from "../../swarm/manager/deciding/data/pins/pinned.ts";
+import { stays } from "../../swarm/manager/deciding/records/pinned.ts";
 import { liftedPolicy } from "../../swarm/policy/warnings.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";

@@ -9,7 +9,7 @@ import { HTTPS_PROXY, isProxyNetwork } from "../../base/net/https-labels.ts";
 import { shown } from "../../base/text.ts";
 import { httpsCalls } from "../calls/https-calls.ts";
 import { requiredEncryptionOf } from "../manager/deciding/overlay/encryption.ts";
-import { meets, parseConstraints } from "../manager/deciding/scheduler/constraints.ts";
+import { meets, parseConstraints } from "../manager/deciding/records/constraints.ts";
 import { networkIdsOf } from "../policy/specs.ts";
 import { hasFeature } from "../specs/features.ts";
 import { isIngress } from "../specs/ingress.ts";

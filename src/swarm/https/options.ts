@@ -3,7 +3,7 @@ import { X509Certificate } from "node:crypto";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { isImageReference } from "../../base/image-reference.ts";
 import { formatIp, formatSubnet, parseCidr, parseIp } from "../../base/net/address.ts";
-import { parseConstraints } from "../manager/deciding/scheduler/constraints.ts";
+import { parseConstraints } from "../manager/deciding/records/constraints.ts";
 import type { HttpsOptions } from "./types.ts";
 
 const defaults: HttpsOptions = {

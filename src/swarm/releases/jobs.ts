@@ -2,7 +2,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { RestartPolicy_RestartCondition } from "#proto/docker/swarmkit/types_pb.js";
 import { scheduleOf } from "../manager/deciding/jobs/record.ts";
-import { isFinishedScript } from "../manager/deciding/orchestrator/tasks/one-shot.ts";
+import { isFinishedScript } from "../manager/deciding/plan/tasks/one-shot.ts";
 import { isJob } from "../manager/common/tasks.ts";
 import { containerOf } from "../specs/image-pin.ts";
 import { prerequisitesOf } from "../specs/start-order.ts";

@@ -8,7 +8,7 @@ import { type Mount, PlacementSchema } from "#proto/docker/swarmkit/types_pb.js"
 import { splitDomain } from "../../base/image-reference.ts";
 import type { LabelName } from "../../base/labels/table.ts";
 import { domainsOf, PASSWORD_LABEL } from "../../base/net/https-labels.ts";
-import { isPinTurnedOff, modelTask, stays } from "../manager/deciding/data/pins/pinned.ts";
+import { isPinTurnedOff, modelTask, stays } from "../manager/deciding/records/pinned.ts";
 import { containerOf } from "../specs/image-pin.ts";
 import { AFTER_LABEL, prerequisitesOf } from "../specs/start-order.ts";
 import { storageOf } from "../volumes/storage.ts";

@@ -7,7 +7,7 @@ import { labelValue } from "../../base/labels/values.ts";
 import type { RollbackChoice, RollbackEffects, UndecidedService } from "../../base/stacks/types.ts";
 import { hasNoReplicas, scheduleOf } from "../manager/deciding/jobs/record.ts";
 import { listJobs } from "../manager/deciding/jobs/status.ts";
-import { isUpdateWaiting } from "../manager/deciding/orchestrator/updates/update-status.ts";
+import { isUpdateWaiting } from "../manager/deciding/records/update-status.ts";
 import { isJob } from "../manager/common/tasks.ts";
 import { containerOf } from "../specs/image-pin.ts";
 import { prerequisitesOf } from "../specs/start-order.ts";

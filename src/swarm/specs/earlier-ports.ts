@@ -5,7 +5,7 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { memoize } from "../../base/collections/memo.ts";
 import { claimsOf, type DomainClaim, EARLIER_PORTS_LABEL } from "../../base/net/https-labels.ts";
-import { specVersionKey, taskVersionKey } from "../manager/deciding/orchestrator/rollouts/version.ts";
+import { specVersionKey, taskVersionKey } from "../manager/deciding/records/revision.ts";
 
 /** The previous version's claims that now have another port. A change of the label alone is no new version. */
 export const movedClaims = memoize(({ spec, previousSpec }: Service): DomainClaim[] => {

@@ -5,7 +5,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type FailureCount, FailureCountSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { specVersionKey, taskVersionKey } from "../manager/deciding/orchestrator/rollouts/version.ts";
+import { specVersionKey, taskVersionKey } from "../manager/deciding/records/revision.ts";
 import { exitReason, isDesiredRunning, isJob } from "../manager/common/tasks.ts";
 import { HOST_SHUTDOWN_ERROR } from "./host-shutdown.ts";
 

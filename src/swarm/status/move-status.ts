@@ -6,7 +6,7 @@ import type { Node, Task, TaskOrigin } from "#proto/docker/swarmkit/objects_pb.j
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { maxOf } from "../../base/collections/list.ts";
 import { MOVE_RECOVERY_MS, TASK_REPORT_MS, timestampMs } from "../manager/common/defaults.ts";
-import { moveMonitorMs } from "../manager/deciding/orchestrator/tasks/task.ts";
+import { moveMonitorMs } from "../manager/deciding/plan/tasks/task.ts";
 import {
   exitReason,
   isDesiredRunning,

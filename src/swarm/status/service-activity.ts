@@ -2,9 +2,9 @@
 import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { jobView } from "../manager/deciding/jobs/status.ts";
-import { getsNewTask } from "../manager/deciding/orchestrator/slots/eligibility.ts";
-import { hasExitedByItself } from "../manager/deciding/orchestrator/tasks/restarts.ts";
-import { tasksBySlot } from "../manager/deciding/orchestrator/tasks/task.ts";
+import { getsNewTask } from "../manager/deciding/records/eligibility.ts";
+import { hasExitedByItself } from "../manager/deciding/records/restarts.ts";
+import { tasksBySlot } from "../manager/deciding/plan/tasks/task.ts";
 import {
   exitReason,
   isDesiredRunning,

@@ -4,8 +4,8 @@
  */
 import { posix } from "node:path";
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import { stays } from "../manager/deciding/data/pins/pinned.ts";
-import { nextTaskOf } from "../manager/deciding/orchestrator/tasks/task.ts";
+import { stays } from "../manager/deciding/records/pinned.ts";
+import { nextTaskOf } from "../manager/deciding/plan/tasks/task.ts";
 import { isDesiredRunning } from "../manager/common/tasks.ts";
 import { isComposeService } from "../specs/compose-services.ts";
 import { nameOf } from "../status/names.ts";

@@ -10,7 +10,7 @@ import {
   mountedPins,
   type PinInputs,
 } from "../manager/deciding/data/pins/excluded-data.ts";
-import { canBePinned, modelTask, pinnedBy, stays, isPinTurnedOff } from "../manager/deciding/data/pins/pinned.ts";
+import { canBePinned, modelTask, pinnedBy, stays, isPinTurnedOff } from "../manager/deciding/records/pinned.ts";
 import { isDesiredRunning, hasStarted } from "../manager/common/tasks.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";

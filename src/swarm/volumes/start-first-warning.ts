@@ -5,8 +5,8 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
-import { needsSingleWriter } from "../manager/deciding/data/pins/pinned.ts";
-import { isDirty } from "../manager/deciding/orchestrator/tasks/task.ts";
+import { needsSingleWriter } from "../manager/deciding/records/pinned.ts";
+import { isDirty } from "../manager/deciding/plan/tasks/task.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../manager/common/tasks.ts";
 import { storageName, storageOf } from "./storage.ts";
 import type { ControlApi } from "../types.ts";

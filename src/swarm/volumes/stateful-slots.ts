@@ -5,10 +5,10 @@
 import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { coveredStorage, declaresDatabase, pinnedBy, stays } from "../manager/deciding/data/pins/pinned.ts";
+import { coveredStorage, declaresDatabase, pinnedBy, stays } from "../manager/deciding/records/pinned.ts";
 import { lastServed } from "../manager/deciding/data/placement/predecessor.ts";
 import { imageServer, mountOfPin, onlyShares, reportedServer } from "../manager/deciding/data/writers/servers.ts";
-import { nextTaskOf } from "../manager/deciding/orchestrator/tasks/task.ts";
+import { nextTaskOf } from "../manager/deciding/plan/tasks/task.ts";
 import { boundBy } from "../manager/deciding/data/pins/pins.ts";
 import { byAge, isDesiredRunning, isDrained, isGlobal, isJob, isLost, stateOf } from "../manager/common/tasks.ts";
 import { isHeldPin } from "../manager/deciding/data/moves/access-site.ts";

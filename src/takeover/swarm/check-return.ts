@@ -4,7 +4,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../base/errors.ts";
 import { HTTPS_PROXY } from "../../base/net/https-labels.ts";
 import { readAssignedTasks } from "../../swarm/agent/task-db.ts";
-import { newTask } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { newTask } from "../../swarm/manager/deciding/plan/tasks/task.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import { runningEtcd } from "../../swarm/store/etcd/supervisor.ts";
 import type { Reader } from "../../swarm/store/memory.ts";

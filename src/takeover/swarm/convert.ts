@@ -12,7 +12,7 @@ import {
   type Version,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { UNLOCK_SUBSYSTEM } from "../../swarm/manager/membership/keys/autolock.ts";
-import { isDirty } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { isDirty } from "../../swarm/manager/deciding/plan/tasks/task.ts";
 import { isDesiredRunning, isOver, stateOf } from "../../swarm/manager/common/tasks.ts";
 import { decodeTmpfsOptions } from "../../swarm/specs/tmpfs-options.ts";
 import { ObjectTables, type Reader } from "../../swarm/store/memory.ts";

@@ -6,7 +6,7 @@ import { createLogger } from "../../base/log.ts";
 import { VirtualClock } from "../../base/time/virtual-clock.ts";
 import { startControlLoops } from "../../swarm/manager/host/control-loops.ts";
 import { migrateBeforeTerm } from "../../swarm/manager/deciding/migrations/migrator.ts";
-import { isDirty } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { isDirty } from "../../swarm/manager/deciding/plan/tasks/task.ts";
 import { isOnNode } from "../../swarm/manager/common/tasks.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { MemoryBackend } from "../../swarm/store/memory-backend.ts";

@@ -1,7 +1,7 @@
 /** Finds the tasks of this node whose replacements could start on another node, without their data. Pure. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { stays } from "../../swarm/manager/deciding/data/pins/pinned.ts";
-import { constraintsOf, meets } from "../../swarm/manager/deciding/scheduler/constraints.ts";
+import { stays } from "../../swarm/manager/deciding/records/pinned.ts";
+import { constraintsOf, meets } from "../../swarm/manager/deciding/records/constraints.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { nodeStorageOf, storageName } from "../../swarm/volumes/storage.ts";
 import { confirm, warn } from "./findings.ts";

@@ -8,8 +8,8 @@ import {
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { validityOf } from "../../swarm/ca/certificates.ts";
-import { isDirty } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
-import { constraintsOf, meets } from "../../swarm/manager/deciding/scheduler/constraints.ts";
+import { isDirty } from "../../swarm/manager/deciding/plan/tasks/task.ts";
+import { constraintsOf, meets } from "../../swarm/manager/deciding/records/constraints.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { isServing, isUpdating, taskName } from "./convert.ts";
 import { confirm, hostnameOf, nameIn, refuse, warn } from "./findings.ts";

@@ -14,7 +14,7 @@ import { isPredefined } from "../../engine/swarm/network-spec.ts";
 import { isNodeLocal } from "../../swarm/manager/deciding/allocator/drivers.ts";
 import { AllocatorState } from "../../swarm/manager/deciding/allocator/state.ts";
 import { checkNetwork, checkService } from "../../swarm/manager/deciding/validation/specs.ts";
-import { isDirty, newTask } from "../../swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { isDirty, newTask } from "../../swarm/manager/deciding/plan/tasks/task.ts";
 import { ObjectTables, type Reader } from "../../swarm/store/memory.ts";
 import { isServing, taskName } from "./convert.ts";
 import { nameIn, refuse, rejection, warn } from "./findings.ts";

@@ -2,8 +2,8 @@
 import { posix } from "node:path";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isWithin } from "../../kernel/mounts/mount-table.ts";
-import { modelTask, staysByDefault } from "../../swarm/manager/deciding/data/pins/pinned.ts";
-import { constraintsOf, meets } from "../../swarm/manager/deciding/scheduler/constraints.ts";
+import { modelTask, staysByDefault } from "../../swarm/manager/deciding/records/pinned.ts";
+import { constraintsOf, meets } from "../../swarm/manager/deciding/records/constraints.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { storageOf } from "../../swarm/volumes/storage.ts";

@@ -9,11 +9,21 @@ const filesWith = (pattern: RegExp) =>
   globSync("**/*.ts", { cwd: manager }).filter((file) => pattern.test(readFileSync(join(manager, file), "utf8")));
 
 test("other files than stops.ts only compare with the desired states that end a task", () => {
-  assert.deepEqual(filesWith(/(?<!(?:[<>]=?|[!=]==)\s+)TaskState\.(SHUTDOWN|REMOVE)\b/), [
-    "deciding/orchestrator/slots/stops.ts",
+  assert.deepEqual(filesWith(/(?<!(?:[<>]=?|[!=]==)\s+)TaskState\.(SHUTDOWN|REMOVE)\b/).sort(), [
+    "deciding/plan/slots/stops.ts",
+    // Only for copies that are never stored over a task.
+    "deciding/records/slot.ts",
   ]);
 });
 
 test("only stops.ts gives a task a reason to stop", () => {
-  assert.deepEqual(filesWith(/\{ task(: [\w.]+)?, reason: "/), ["deciding/orchestrator/slots/stops.ts"]);
+  assert.deepEqual(filesWith(/\{ task(: [\w.]+)?, reason: "/), ["deciding/plan/slots/stops.ts"]);
+});
+
+test("only the planner creates a service's tasks", () => {
+  assert.deepEqual(filesWith(/\.create\("task"/).sort(), [
+    "deciding/plan/actions.ts",
+    // A standalone container's attachment has no service.
+    "serving/server/attachment-api.ts",
+  ]);
 });

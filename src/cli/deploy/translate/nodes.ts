@@ -2,7 +2,7 @@
 import { create } from "@bufbuild/protobuf";
 import { NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
-import { meets, parseConstraints } from "../../../swarm/manager/deciding/scheduler/constraints.ts";
+import { meets, parseConstraints } from "../../../swarm/manager/deciding/records/constraints.ts";
 import type { SurveyedNode, SwarmSurvey } from "./inputs.ts";
 import type { ComposeService } from "./project.ts";
 

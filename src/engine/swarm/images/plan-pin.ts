@@ -11,7 +11,7 @@ import {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { parsePlatform } from "../../../base/platform.ts";
 import { containerOf } from "../../../swarm/specs/image-pin.ts";
-import { canonicalTaskSpec } from "../../../swarm/manager/deciding/orchestrator/tasks/canonical-spec.ts";
+import { canonicalTaskSpec } from "../../../swarm/manager/deciding/records/canonical-spec.ts";
 import { type ClockOffsets, localTime, managerTimes } from "./clocks.ts";
 import { labelValue } from "../../../base/labels/values.ts";
 

@@ -8,7 +8,7 @@ import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../../base/errors.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
 import { hasFeature } from "../../../swarm/specs/features.ts";
-import { constraintsOf, meets } from "../../../swarm/manager/deciding/scheduler/constraints.ts";
+import { constraintsOf, meets } from "../../../swarm/manager/deciding/records/constraints.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
 import { decodeRegistryAuth } from "../task-io.ts";
 import type { ClockOffsets } from "./clocks.ts";

@@ -3,7 +3,7 @@
  * hypothetical store. This module is pure. Placements are a prediction: a task that starts later may be scheduled
  * differently.
  */
-import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   NodeRole,
   PortConfig_PublishMode,
@@ -17,19 +17,20 @@ import { nameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../../types.ts";
 import { pinsAfterUpdate } from "./data/pins/in-place.ts";
-import { stays, needsSingleWriter } from "./data/pins/pinned.ts";
+import { stays, needsSingleWriter } from "./records/pinned.ts";
 import { tasksToEvict } from "./orchestrator/enforcer.ts";
-import { canPrefetch, fetchesFirst, imageKeyOf } from "./orchestrator/fetching/fetch-rules.ts";
-import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./orchestrator/fetching/room.ts";
-import { type OrchestratorInputs, storedInputs } from "./orchestrator/inputs.ts";
-import { jobSteps } from "./orchestrator/jobs.ts";
-import { readSlot } from "./orchestrator/slots/read-slot.ts";
-import { withBatchRetried } from "./orchestrator/rollouts/batch.ts";
-import { readSlots } from "./orchestrator/slots/scaling.ts";
-import { isOccupied } from "./orchestrator/slots/slot.ts";
-import { slotSteps } from "./orchestrator/slots/steps.ts";
-import { ownStop, requestedStop } from "./orchestrator/slots/stops.ts";
-import { slotHistory, updatedTask } from "./orchestrator/tasks/next-task.ts";
+import { canPrefetch, fetchesFirst, imageKeyOf } from "./plan/fetching/fetch-rules.ts";
+import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./plan/fetching/room.ts";
+import { type OrchestratorInputs } from "./plan/inputs.ts";
+import { storedInputs, slotVolumes } from "./data/slot-volumes.ts";
+import { jobSteps } from "./plan/jobs.ts";
+import { readSlot } from "./plan/slots/read-slot.ts";
+import { withBatchRetried } from "./plan/rollouts/batch.ts";
+import { readSlots } from "./plan/slots/scaling.ts";
+import { isOccupied } from "./plan/slots/slot.ts";
+import { slotSteps } from "./plan/slots/steps.ts";
+import { ownStop, requestedStop } from "./plan/slots/stops.ts";
+import { slotHistory, updatedTask } from "./plan/tasks/next-task.ts";
 import { dataWait, exclusionText } from "./data/pins/excluded-data.ts";
 import { moveWarning } from "./data/placement/predecessor.ts";
 import { FilterPipeline } from "./scheduler/filters.ts";
@@ -38,6 +39,7 @@ import { keepRoomFrom, PinnedPlacer } from "./data/index.ts";
 import { schedulePass } from "./scheduler/pass.ts";
 import { book, type Placed } from "./scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isOnNode, isOver, slotOf, stateOf } from "../common/tasks.ts";
+import { allPins } from "./data/pins/records.ts";
 
 /** A planned task and the task that it replaces. */
 interface PlannedTask {
@@ -70,7 +72,7 @@ export function previewService(service: Service, view: Reader, clock: Clock): Pr
   const pins = pinsAfterUpdate(view, before, service);
   const inputs = inputsOf(service, view, clock);
   // The same update may pin the service.
-  const plan = planOf({ ...inputs, pins: () => pins });
+  const plan = planOf({ ...inputs, volumes: slotVolumes(service, view, () => pins) }, new Set(), pins);
   const placer = new PinnedPlacer(view, pins);
   const isUnchanged = plan.wishes.length === 0 && plan.gone.length === 0;
   // The update may free room for the tasks of any service, or end the wait of its own.
@@ -202,7 +204,7 @@ interface Plan {
 }
 
 /** `evicted` are the tasks that the constraint enforcer would stop. */
-function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set()): Plan {
+function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set(), pins?: readonly VolumePin[]): Plan {
   const { service, view } = world;
   const tasks = view.tasksOfService(service.id);
   const stopOf = (task: Task) => (evicted.has(task) ? requestedStop(task, "eviction") : ownStop(task, world));
@@ -227,7 +229,7 @@ function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set(
   const touched = new Set([...replaced, ...gone.map(({ id }) => id)]);
   const waiting = slots.flatMap((slot) => {
     const task = isOccupied(slot) ? slot.current : slot.tasks.at(-1);
-    const wait = slot.update === "waiting" && task && dataWait(task, world);
+    const wait = slot.update === "waiting" && task && dataWait(task, { ...world, pins: () => pins ?? allPins(view) });
     return wait ? { task: `${nameOf(service)}.${slot.key}`, reason: exclusionText(wait) } : [];
   });
   return {

@@ -12,7 +12,7 @@ import { collectOneOffs } from "../serving/control/one-offs.ts";
 import { VersionCollector } from "../serving/control/versions.ts";
 import type { HasReported } from "../common/report-times.ts";
 import { Enforcer } from "../deciding/orchestrator/enforcer.ts";
-import type { CheckStart, FetchImage } from "../deciding/orchestrator/fetching/image-fetches.ts";
+import type { CheckStart, FetchImage } from "../deciding/orchestrator/image-fetches.ts";
 import { Orchestrator } from "../deciding/orchestrator/orchestrator.ts";
 import { Reaper } from "../deciding/orchestrator/reaper.ts";
 import { Forecaster } from "../deciding/scheduler/forecast.ts";

@@ -19,7 +19,7 @@ import { taskImage } from "../../../../src/diagnostics/rows/image-name.ts";
 import { volumeRecordsOf } from "../../../../src/diagnostics/rows/service-data.ts";
 import { Lookups } from "../../../../src/network/flows/lookups.ts";
 import { startJournal } from "../../../../src/swarm/manager/deciding/journal/journal.ts";
-import { writeMove } from "../../../../src/swarm/manager/deciding/data/moves/record.ts";
+import { writeMove } from "../../../../src/swarm/manager/deciding/records/move.ts";
 import { containerOf, swarmOf } from "../../swarm/support/changes.ts";
 import { container } from "../../swarm/support/moves.ts";
 import type { Fate } from "../../swarm/support/world.ts";

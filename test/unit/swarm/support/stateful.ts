@@ -13,7 +13,7 @@ import {
   type RestartPolicySchema,
   UpdateConfig_UpdateOrder,
 } from "#proto/docker/swarmkit/types_pb.js";
-import type { FetchImage } from "../../../../src/swarm/manager/deciding/orchestrator/fetching/image-fetches.ts";
+import type { FetchImage } from "../../../../src/swarm/manager/deciding/orchestrator/image-fetches.ts";
 import { versionOf } from "../../../../src/swarm/store/objects.ts";
 import { RUNS_SERVER } from "../../../sim/fakes/databases.ts";
 import { createWorld, service } from "./world.ts";

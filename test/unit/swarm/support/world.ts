@@ -20,10 +20,7 @@ import { LogBroker } from "../../../../src/swarm/manager/serving/logs/log-broker
 import { startControlLoops } from "../../../../src/swarm/manager/host/control-loops.ts";
 import { migrateBeforeTerm } from "../../../../src/swarm/manager/deciding/migrations/migrator.ts";
 import { StatusWriter } from "../../../../src/swarm/manager/serving/dispatcher/status.ts";
-import type {
-  CheckStart,
-  FetchImage,
-} from "../../../../src/swarm/manager/deciding/orchestrator/fetching/image-fetches.ts";
+import type { CheckStart, FetchImage } from "../../../../src/swarm/manager/deciding/orchestrator/image-fetches.ts";
 import { isDesiredRunning, stateOf } from "../../../../src/swarm/manager/common/tasks.ts";
 import { ObjectStore } from "../../../../src/swarm/store/store.ts";
 import type { Transaction } from "../../../../src/swarm/store/transaction.ts";

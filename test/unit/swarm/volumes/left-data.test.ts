@@ -5,7 +5,7 @@ import { create } from "@bufbuild/protobuf";
 import { ServiceSchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { Mount_Type, TaskState, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { serviceData } from "../../../../src/diagnostics/rows/service-data.ts";
-import { nextTaskOf } from "../../../../src/swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { nextTaskOf } from "../../../../src/swarm/manager/deciding/plan/tasks/task.ts";
 import { anonymousDataWarnings, leftDataWarnings } from "../../../../src/swarm/volumes/left-data.ts";
 
 const mount = (source: string, target = "/data", subpath = "") => ({

@@ -29,7 +29,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { announceDefaultPins } from "../../../../src/swarm/manager/deciding/data/pins/announcement.ts";
 import { unlockKeyOf } from "../../../../src/swarm/manager/membership/keys/autolock.ts";
-import { newTask } from "../../../../src/swarm/manager/deciding/orchestrator/tasks/task.ts";
+import { newTask } from "../../../../src/swarm/manager/deciding/plan/tasks/task.ts";
 import { containerOf } from "../../../../src/swarm/specs/image-pin.ts";
 import { ObjectTables, type Reader } from "../../../../src/swarm/store/memory.ts";
 import { MemoryBackend } from "../../../../src/swarm/store/memory-backend.ts";

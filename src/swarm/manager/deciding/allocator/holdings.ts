@@ -18,7 +18,7 @@ import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { isOver, stateOf, isSkeinNode } from "../../common/tasks.ts";
 import { doubtCopies } from "../data/copies/follow.ts";
-import { doubtMoves } from "../data/moves/record.ts";
+import { doubtMoves } from "../records/move.ts";
 import { hasRequestedVni, vnisOf } from "./drivers.ts";
 import { isDead } from "./state.ts";
 import { doubtRuns } from "../jobs/transitions.ts";

@@ -17,11 +17,10 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../store/memory.ts";
 import { LIVE_JOB_TIMED_OUT, stopsVolumeUsers } from "../../../volumes/access.ts";
 import { timestampMs } from "../../common/defaults.ts";
-import { getsNewTask } from "../orchestrator/slots/eligibility.ts";
-import { neverRestarts } from "../orchestrator/moves/failover.ts";
-import { shouldRestart } from "../orchestrator/tasks/restarts.ts";
+import { getsNewTask } from "../records/eligibility.ts";
+import { neverRestarts, shouldRestart } from "../records/restarts.ts";
 import { isDesiredRunning, isGlobal, isOver, stateOf, byAge } from "../../common/tasks.ts";
-import { allMoves, isUnderWay } from "../data/moves/record.ts";
+import { allMoves, isUnderWay } from "../records/move.ts";
 import { asRun, hasNoReplicas, isOfCurrentRun, iterationOf, recordOf } from "./record.ts";
 
 const { NONE, ACTIVE, STOPPING, SUCCEEDED, FAILED, STOPPED } = JobRun_State;

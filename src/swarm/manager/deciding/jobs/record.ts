@@ -68,3 +68,5 @@ export const withRuns = (service: Service, change: Partial<JobRuns>): Service =>
   ...service,
   jobRuns: { ...(service.jobRuns ?? create(JobRunsSchema)), ...change },
 });
+
+export const INTERRUPTED_BY_UPDATE = "interrupted by an update of the job";

@@ -5,12 +5,12 @@ import { nameOf, stoppedText } from "../../../status/names.ts";
 import type { ControlApi } from "../../../types.ts";
 import { accessedVolumes, accessOf } from "../../../volumes/access.ts";
 import { isDesiredRunning, isJob, isOnNode, isRefused, stateOf, byAge } from "../../common/tasks.ts";
-import { blocksAccess, isUnderWay, jobWaitText } from "../data/moves/record.ts";
+import { blocksAccess, isUnderWay, jobWaitText } from "../records/move.ts";
 import { currentRun, failureText, hasAttemptFailed, type JobFacts, placeKey } from "./outcome.ts";
 import { cronOf, isOfCurrentRun, isRunActive, scheduleOf } from "./record.ts";
 import { nextTick } from "./ticks.ts";
 import type { JobProgress, JobRunView, JobView, NamedJobView } from "./types.ts";
-import { neverRestarts } from "../orchestrator/moves/failover.ts";
+import { neverRestarts } from "../records/restarts.ts";
 
 const { NONE, ACTIVE, STOPPING, SUCCEEDED, FAILED, STOPPED } = JobRun_State;
 

@@ -12,10 +12,19 @@ import { nameOf } from "../../../status/names.ts";
 import { initialHold } from "../../../specs/start-order.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
-import { INTERRUPTED_BY_UPDATE } from "../orchestrator/slots/stops.ts";
+import {
+  INTERRUPTED_BY_UPDATE,
+  cronOf,
+  hasNoReplicas,
+  isRunActive,
+  iterationOf,
+  keepsRun,
+  recordOf,
+  scheduleOf,
+  withRuns,
+} from "./record.ts";
 import { isJob } from "../../common/tasks.ts";
 import { currentRun, jobFactsOf, unrecordedRun } from "./outcome.ts";
-import { cronOf, hasNoReplicas, isRunActive, iterationOf, keepsRun, recordOf, scheduleOf, withRuns } from "./record.ts";
 import { alignedTicks } from "./ticks.ts";
 
 const { NONE, ACTIVE, STOPPING, SUCCEEDED, STOPPED } = JobRun_State;

@@ -19,11 +19,11 @@ import { nameOf, nodeNameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { StoreChange } from "../../../store/store.ts";
 import { recordOf } from "../jobs/record.ts";
-import { skippedVersionWarnings } from "../orchestrator/rollouts/rollback-target.ts";
-import { specVersionKey } from "../orchestrator/rollouts/version.ts";
-import { isRolledBack } from "../orchestrator/updates/update-status.ts";
+import { skippedVersionWarnings } from "../plan/rollouts/rollback-target.ts";
+import { specVersionKey } from "../records/revision.ts";
+import { isRolledBack } from "../records/update-status.ts";
 import { exitReason, hasBegunMove, isJob, isLost, isRefused, stateOf } from "../../common/tasks.ts";
-import { REPEATED_CRASHES } from "../orchestrator/tasks/crashes.ts";
+import { REPEATED_CRASHES } from "../plan/tasks/crashes.ts";
 
 export interface JournalEntry {
   readonly level: "info" | "warn";

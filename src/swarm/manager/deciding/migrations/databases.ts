@@ -16,7 +16,7 @@ import { managersBelowSchema, schemaVersionAfter } from "../../../specs/schema-v
 import type { Reader } from "../../../store/memory.ts";
 import { writtenStorage } from "../../../volumes/storage.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../../common/tasks.ts";
-import { modelTask } from "../data/pins/pinned.ts";
+import { modelTask } from "../records/pinned.ts";
 import { knownMount } from "../data/writers/mounts.ts";
 import { describesMount } from "../data/writers/servers.ts";
 import { writingVersion } from "../data/writers/waits.ts";

@@ -3,10 +3,10 @@ import { create } from "@bufbuild/protobuf";
 import { type Rollout, RolloutSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../../store/memory.ts";
 import { isDesiredRunning, slotOf, wasRunning } from "../../common/tasks.ts";
-import { isDirty, isOfVersion, lastHolder, tasksBySlot } from "../orchestrator/tasks/task.ts";
-import { isUpdatePaused, isUpdateUnderWay } from "../orchestrator/updates/update-status.ts";
-import { dataWrittenBy, withStarts } from "../orchestrator/rollouts/started-data.ts";
-import { specVersionKey, taskVersionKey } from "../orchestrator/rollouts/version.ts";
+import { isDirty, isOfVersion, lastHolder, tasksBySlot } from "../plan/tasks/task.ts";
+import { isUpdatePaused, isUpdateUnderWay } from "../records/update-status.ts";
+import { dataWrittenBy, withStarts } from "../plan/rollouts/started-data.ts";
+import { specVersionKey, taskVersionKey } from "../records/revision.ts";
 
 export function rebuiltRollout(service: Service, history: readonly Task[], view: Reader): Rollout {
   const { proofs, rollout: stale } = service;

@@ -13,13 +13,13 @@ import type { Reader } from "../../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { dataWait, pinInputs } from "../data/planning.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
-import { constraintsOf, meets } from "../scheduler/constraints.ts";
+import { constraintsOf, meets } from "../records/constraints.ts";
 import { HeldResources, stillHas } from "../scheduler/generic.ts";
 import { genericOf } from "../scheduler/nodes.ts";
 import { isDesiredRunning, isLost, isOnNode, byAge } from "../../common/tasks.ts";
-import { evict } from "./evict.ts";
-import { awaitsPrerequisites } from "./updates/prerequisites.ts";
-import { endTask } from "./slots/stops.ts";
+import { evict } from "../data/evict.ts";
+import { awaitsPrerequisites } from "../plan/updates/prerequisites.ts";
+import { endTask } from "../plan/slots/stops.ts";
 
 const DEBOUNCE_MS = 100;
 

@@ -13,24 +13,27 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { isAccessTask } from "../../../volumes/access.ts";
 import { rollbackRefusal } from "../validation/rollback-refusal.ts";
-import { allPins, pinsChangedBy, stays } from "../data/planning.ts";
+import { pinsChangedBy } from "../data/planning.ts";
+import { stays } from "../records/pinned.ts";
 import type { HasReported } from "../../common/report-times.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
 import type { Forecaster } from "../scheduler/forecast.ts";
 import { isGlobal, isInvalid, isLost, isOver, isRefused, stateOf } from "../../common/tasks.ts";
-import { Actions } from "./actions.ts";
+import { Actions } from "../plan/actions.ts";
 import { Burst } from "./burst.ts";
-import type { FetchInputs, FetchState } from "./fetching/fetch-first.ts";
-import { type CheckStart, type FetchImage, ImageFetches } from "./fetching/image-fetches.ts";
-import type { OrchestratorInputs } from "./inputs.ts";
-import { isPrerequisite, Prerequisites } from "./updates/prerequisites.ts";
-import { planService } from "./service.ts";
-import { stop } from "./slots/steps.ts";
-import { removalStops } from "./slots/stops.ts";
-import { hasOutdatedPolicy } from "./tasks/task.ts";
-import type { UpdateRun } from "./updates/update-run.ts";
-import { isUpdatePaused, isUpdateUnderWay } from "./updates/update-status.ts";
-import { rolloutOf } from "./rollouts/record.ts";
+import type { FetchInputs, FetchState } from "../plan/fetching/fetch-first.ts";
+import { type CheckStart, type FetchImage, ImageFetches } from "./image-fetches.ts";
+import type { OrchestratorInputs } from "../plan/inputs.ts";
+import { isPrerequisite, Prerequisites } from "../plan/updates/prerequisites.ts";
+import { planService } from "../plan/service.ts";
+import { stop } from "../plan/slots/steps.ts";
+import { removalStops } from "../plan/slots/stops.ts";
+import { hasOutdatedPolicy } from "../plan/tasks/task.ts";
+import type { UpdateRun } from "../plan/updates/update-run.ts";
+import { isUpdatePaused, isUpdateUnderWay } from "../records/update-status.ts";
+import { rolloutOf } from "../records/rollout.ts";
+import { storeWithPins } from "../data/pins/in-place.ts";
+import { slotVolumes } from "../data/slot-volumes.ts";
 
 const DEBOUNCE_MS = 1;
 
@@ -210,7 +213,7 @@ export class Orchestrator {
   async #write(id: string, service: Service | undefined, actions: Actions): Promise<void> {
     let left = new Actions();
     await this.#store.update((tx) => {
-      left = actions.apply(tx, service);
+      left = actions.apply(tx, service, storeWithPins);
     });
     if (!left.isEmpty) this.#remainders.set(id, { service: this.#store.view.get("service", id), actions: left });
   }
@@ -255,7 +258,7 @@ export class Orchestrator {
       rollout: rolloutOf(service),
       view,
       cluster: view.get("cluster", this.#clusterId),
-      pins: () => allPins(view),
+      volumes: slotVolumes(service, view),
       node: (nodeId) => view.get("node", nodeId),
       waitingFor: () => {
         prerequisites ??= { waitingFor: this.#prerequisites.waitingFor(world) };

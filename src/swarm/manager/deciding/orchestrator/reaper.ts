@@ -12,8 +12,8 @@ import type { StoreChange, ObjectStore } from "../../../store/store.ts";
 import { TASK_HISTORY } from "../../common/defaults.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
 import { isOver, slotOf, stateOf, byAge } from "../../common/tasks.ts";
-import { taskVersionKey } from "./rollouts/version.ts";
-import { lastHolder } from "./tasks/task.ts";
+import { taskVersionKey } from "../records/revision.ts";
+import { lastHolder } from "../plan/tasks/task.ts";
 import { isOfCurrentRun } from "../jobs/record.ts";
 
 const DEBOUNCE_MS = 100;

@@ -8,7 +8,7 @@ import { hasFeature, requiredFeatures } from "../../../specs/features.ts";
 import { isSkeinNode } from "../../common/tasks.ts";
 import { canEncrypt, requiredEncryptionOf, encryptionNames } from "../overlay/encryption.ts";
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
-import { type Constraint, meets, parseConstraints } from "./constraints.ts";
+import { type Constraint, meets, parseConstraints } from "../records/constraints.ts";
 import { hostPorts, type NodeInfo } from "./nodes.ts";
 import { explainShortage } from "./shortage.ts";
 

@@ -7,7 +7,7 @@ import { NetworkAttachmentSchema, type Service, type Task } from "#proto/docker/
 import type { Reader } from "../../../store/memory.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
 import { PinnedPlacer } from "../data/index.ts";
-import { asShutDown } from "../orchestrator/slots/stops.ts";
+import { asShutDown } from "../records/slot.ts";
 import { isDesiredRunning } from "../../common/tasks.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeInfo, NodeSet } from "./nodes.ts";

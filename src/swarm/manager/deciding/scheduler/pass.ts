@@ -6,7 +6,7 @@ import { containerOf } from "../../../specs/image-pin.ts";
 import { nodeNameOf, stoppedText } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { hasPrecedence, isPlacedByPins, type PinnedPlacement, volumeHoldOn } from "../data/index.ts";
-import { followsDataTo } from "../data/planning.ts";
+import { followsDataTo } from "../records/predecessor.ts";
 import { isDesiredRunning, isInvalid } from "../../common/tasks.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeInfo, NodeSet } from "./nodes.ts";

@@ -3,7 +3,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { WeightedEdge } from "../../../../base/collections/graph.ts";
 import { hasDiskPressure } from "../../../status/conditions.ts";
 import type { RebalancePlan } from "../../../types.ts";
-import { movesStartFirst } from "../orchestrator/tasks/task.ts";
+import { movesStartFirst } from "../records/slot.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeInfo, NodeSet } from "./nodes.ts";
 import { book, spreadDescriptors, spreadValue } from "./place.ts";

@@ -50,7 +50,7 @@ import { scheduleProblem } from "../jobs/check.ts";
 import { hasNoReplicas, keepsRun, specsInUse } from "../jobs/record.ts";
 import { limitProblem } from "./limits.ts";
 import { encryptionNames, noCapableNode, requiredEncryptionOf } from "../overlay/encryption.ts";
-import { parseConstraints } from "../scheduler/constraints.ts";
+import { parseConstraints } from "../records/constraints.ts";
 import { rpcError } from "../../common/errors.ts";
 
 const dnsName = /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/;

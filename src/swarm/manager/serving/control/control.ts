@@ -57,19 +57,19 @@ import {
 import { generatesUnlockKey, unlockKeyOf } from "../../membership/keys/autolock.ts";
 import { rotationsDue } from "../../membership/keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
-import { nextRollout, rolloutAfterDeploy } from "../../deciding/orchestrator/rollouts/record.ts";
-import { rollbackTargetAfter, rolledBack } from "../../deciding/orchestrator/rollouts/rollback-target.ts";
-import { storedInputs } from "../../deciding/orchestrator/inputs.ts";
-import { readSlots } from "../../deciding/orchestrator/slots/scaling.ts";
-import { isUpdatePaused } from "../../deciding/orchestrator/updates/update-status.ts";
-import { endTask } from "../../deciding/orchestrator/slots/stops.ts";
+import { nextRollout, rolloutAfterDeploy } from "../../deciding/records/rollout.ts";
+import { rollbackTargetAfter, rolledBack } from "../../deciding/plan/rollouts/rollback-target.ts";
+import { storedInputs, slotVolumes } from "../../deciding/data/slot-volumes.ts";
+import { readSlots } from "../../deciding/plan/slots/scaling.ts";
+import { isUpdatePaused } from "../../deciding/records/update-status.ts";
+import { endTask } from "../../deciding/plan/slots/stops.ts";
 import {
   defaultEncryptionOf,
   wireguardDefaultObstacles,
   withDefaultEncryption,
 } from "../../deciding/overlay/default-encryption.ts";
 import { previewNode, previewService } from "../../deciding/preview.ts";
-import { possibleReplacements } from "../../deciding/orchestrator/fetching/fetch-rules.ts";
+import { possibleReplacements } from "../../deciding/plan/fetching/fetch-rules.ts";
 import { planRebalance } from "../../deciding/scheduler/rebalance.ts";
 import { isDrained, isJob, isOver, isReconnecting } from "../../common/tasks.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
@@ -352,7 +352,7 @@ function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options
     ...service,
     spec: resolved,
     specVersion: create(VersionSchema, { index }),
-    ...rollbackTargetAfter(service, resolved, tx),
+    ...rollbackTargetAfter(service, resolved, slotVolumes(service, tx), tx),
     ...rolloutAfterDeploy(service, resolved, index, tx),
   };
   return isJob(next) ? updatedJob(service, next, tx, options.clock.now()) : next;
@@ -371,7 +371,7 @@ function rolled(service: Service, tx: Reader, options: ControlOptions): Service 
   const wall = options.clock.now();
   const next = {
     ...rolledBack(service, "manually requested rollback", wall),
-    ...rollbackTargetAfter(service, service.previousSpec, tx),
+    ...rollbackTargetAfter(service, service.previousSpec, slotVolumes(service, tx), tx),
     skipped: undefined,
   };
   // In that last case it resumes the first. If no slot is left to replace, that would only call a failure completed.

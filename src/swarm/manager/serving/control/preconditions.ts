@@ -4,7 +4,7 @@ import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ObjectKind, type ObjectOf, versionOf } from "../../../store/objects.ts";
 import { NameConflict, type Transaction } from "../../../store/transaction.ts";
 import { outOfSequence, rpcError } from "../../common/errors.ts";
-import { isRolledBack } from "../../deciding/orchestrator/updates/update-status.ts";
+import { isRolledBack } from "../../deciding/records/update-status.ts";
 
 /**
  * Returns a complete, private copy of a message by serializing and parsing it. A malformed message throws here instead

@@ -4,7 +4,6 @@
  * The pending replacements keep their slots' versions, pins and places among twins.
  */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notFound } from "../../../../base/errors.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
 import { isOneOff } from "../../../specs/one-off.ts";
@@ -17,12 +16,11 @@ import { accessOf } from "../../../volumes/access.ts";
 import { currentRun, jobFactsOf } from "../../deciding/jobs/outcome.ts";
 import { hasNoReplicas, isRunActive, scheduleOf } from "../../deciding/jobs/record.ts";
 import { runJob } from "../../deciding/jobs/transitions.ts";
-import { evict } from "../../deciding/orchestrator/evict.ts";
-import { storedInputs } from "../../deciding/orchestrator/inputs.ts";
-import { readSlots } from "../../deciding/orchestrator/slots/scaling.ts";
-import { STOPPED_ON_REQUEST } from "../../deciding/orchestrator/slots/stops.ts";
-import { nextTask } from "../../deciding/orchestrator/tasks/next-task.ts";
-import { isDesiredRunning, isJob, isOnNode, isOver } from "../../common/tasks.ts";
+import { evict } from "../../deciding/data/evict.ts";
+import { storedInputs } from "../../deciding/data/slot-volumes.ts";
+import { STOPPED_ON_REQUEST } from "../../deciding/plan/slots/stops.ts";
+import { isDesiredRunning, isJob, isOnNode } from "../../common/tasks.ts";
+import { startFinishedSlots } from "../../deciding/plan/requests.ts";
 
 function stoppableService(view: Reader, id: string): Service {
   const service = view.get("service", id);
@@ -43,11 +41,7 @@ function startService(tx: Transaction, id: string, wall: number): void {
     if (isIdle && !scheduleOf(service.spec) && !hasNoReplicas(service.spec)) runJob(tx, id, wall);
     return;
   }
-  const world = storedInputs(service, tx, wall);
-  for (const slot of readSlots(world)) {
-    if (slot.phase !== "finished") continue;
-    tx.create("task", nextTask(slot, slot.last, isOver(slot.last) ? TaskState.RUNNING : TaskState.READY, world));
-  }
+  startFinishedSlots(tx, storedInputs(service, tx, wall));
 }
 
 export function serviceStopApi(

@@ -28,7 +28,7 @@ import { removalRefusal } from "../../../status/removal.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../../deciding/data/index.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../../common/defaults.ts";
-import { endTask } from "../../deciding/orchestrator/slots/stops.ts";
+import { endTask } from "../../deciding/plan/slots/stops.ts";
 import { concernsWireguard, wireguardHosts } from "../../deciding/overlay/wireguard.ts";
 import { type Authorizer, anyNode } from "../../common/auth.ts";
 import { isOnNode, isSkeinNode } from "../../common/tasks.ts";

@@ -11,7 +11,7 @@ import { deployedImage, isOldBuild, pinnedImage } from "../../../../../src/engin
 import { ensureImage, type PeerImages } from "../../../../../src/engine/swarm/task-image.ts";
 import type { Images } from "../../../../../src/engine/types.ts";
 import { containerOf } from "../../../../../src/swarm/specs/image-pin.ts";
-import { canonicalTaskSpec } from "../../../../../src/swarm/manager/deciding/orchestrator/tasks/canonical-spec.ts";
+import { canonicalTaskSpec } from "../../../../../src/swarm/manager/deciding/records/canonical-spec.ts";
 import { ImageSwarm, makeImage, PLATFORM } from "./image-swarm.ts";
 
 const APP = "registry.test/app";

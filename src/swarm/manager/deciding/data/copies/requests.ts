@@ -11,7 +11,7 @@ import { isBindPath } from "../../../../volumes/storage.ts";
 import type { CopySync, ProvenCopy } from "../../../../volumes/transfers.ts";
 import { storedPins } from "../pins/pins.ts";
 import { isHeldPin } from "../moves/access-site.ts";
-import { allMoves, hasEnded } from "../moves/record.ts";
+import { allMoves, hasEnded } from "../../records/move.ts";
 import { writePins, allPins } from "../pins/records.ts";
 import { awaitedNode } from "./awaited.ts";
 import { followedPins, relocatePins } from "./follow.ts";

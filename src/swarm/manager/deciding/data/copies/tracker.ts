@@ -14,7 +14,7 @@ import { reportsCopies } from "../../../../volumes/copies.ts";
 import type { MoveNodes } from "../../../../volumes/move-status.ts";
 import { ReconcileLoop } from "../../../common/loop.ts";
 import { stateOf } from "../../../common/tasks.ts";
-import { allMoves, volumeUsedBy } from "../moves/record.ts";
+import { allMoves, volumeUsedBy } from "../../records/move.ts";
 import { allPins } from "../pins/records.ts";
 import { followedPins, relocatePins } from "./follow.ts";
 import { applyReport, isSameReport, type CopySyncPlan, SyncPlanner } from "./requests.ts";

@@ -5,7 +5,7 @@
 import type { Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../../../store/memory.ts";
 import { accessedVolumes, accessOf } from "../../../../volumes/access.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { constraintsOf, meets } from "../../records/constraints.ts";
 import { isDesiredRunning } from "../../../common/tasks.ts";
 
 /**

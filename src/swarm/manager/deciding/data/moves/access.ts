@@ -26,17 +26,17 @@ import type { Transaction } from "../../../../store/transaction.ts";
 import { accessOf, isAccessTask } from "../../../../volumes/access.ts";
 import type { NodeSurvey } from "../../../../volumes/transfers.ts";
 import { recordOf } from "../../jobs/record.ts";
-import { evict } from "../../orchestrator/evict.ts";
-import { endTask } from "../../orchestrator/slots/stops.ts";
-import { stays } from "../pins/pinned.ts";
+import { evict } from "../evict.ts";
+import { endTask } from "../../plan/slots/stops.ts";
+import { stays } from "../../records/pinned.ts";
 import { storedPins } from "../pins/pins.ts";
 import { writePins, allPins } from "../pins/records.ts";
 import { checkBeforeCopy } from "../pins/start-checks.ts";
 import { exitReason, isDesiredRunning, isLost, isOnNode, isOver, stateOf } from "../../../common/tasks.ts";
 import { claimedVolumes, pinsFollowedByJob, isAccessSite, isHeldPin } from "./access-site.ts";
 import { pinsForJob } from "./first-restore.ts";
-import { admitsJob, allMoves, blocksAccess, usersOf, writeMove } from "./record.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { admitsJob, allMoves, blocksAccess, usersOf, writeMove } from "../../records/move.ts";
+import { constraintsOf, meets } from "../../records/constraints.ts";
 
 const { STOP, REPLACE } = VolumeMove_Kind;
 

@@ -15,12 +15,12 @@ import type { Transaction } from "../../../../store/transaction.ts";
 import { KnownCopies, reportsCopies } from "../../../../volumes/copies.ts";
 import { isBindPath, pinnableStorageOf } from "../../../../volumes/storage.ts";
 import { isLost } from "../../../common/tasks.ts";
-import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
+import { nextTaskOf } from "../../plan/tasks/task.ts";
 import { pinnedAt } from "../copies/follow.ts";
 import { placeOfPin } from "../pins/pins.ts";
 import { allPins, writePins } from "../pins/records.ts";
 import { isHeldPin } from "./access-site.ts";
-import { isMove, isReinstate } from "./record.ts";
+import { isMove, isReinstate } from "../../records/move.ts";
 
 /** The pins of the data that the move takes along or replaces. */
 function pinsOfMove(move: VolumeMove, volume: string, pins: readonly VolumePin[]): VolumePin[] {

@@ -5,10 +5,10 @@ import type { Reader } from "../../../../store/memory.ts";
 import { accessedVolumes, isAccessTask } from "../../../../volumes/access.ts";
 import type { DrainVolumes } from "../../../../volumes/move-views.ts";
 import { anonymousPaths, storageName } from "../../../../volumes/storage.ts";
-import { lastStarted } from "../../orchestrator/tasks/task.ts";
+import { lastStarted } from "../../plan/tasks/task.ts";
 import { isDesiredRunning, isGlobal, isOver } from "../../../common/tasks.ts";
-import { looseDirectories, uncoveredStorage } from "../pins/pinned.ts";
-import { slotKey } from "./record.ts";
+import { looseDirectories, uncoveredStorage } from "../../records/pinned.ts";
+import { slotKey } from "../../records/move.ts";
 import { pinCommandLine } from "./remedies.ts";
 
 function leftBy(task: Task, service: Service): Omit<DrainVolumes["left"][number], "task">[] {

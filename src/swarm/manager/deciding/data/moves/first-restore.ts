@@ -8,9 +8,9 @@ import { type Service, type Task, type VolumePin, VolumePinSchema } from "#proto
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { accessedVolumes, accessOf } from "../../../../volumes/access.ts";
-import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
+import { nextTaskOf } from "../../plan/tasks/task.ts";
 import { isScaledToZero } from "../../../common/tasks.ts";
-import { stays } from "../pins/pinned.ts";
+import { stays } from "../../records/pinned.ts";
 
 /** A held pin for each of the slot's volumes that a job could restore. */
 export function initialHeldPins(service: Service, slot: bigint): VolumePin[] {

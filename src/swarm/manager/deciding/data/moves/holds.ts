@@ -4,7 +4,7 @@
  * module is pure.
  */
 import type { Cluster, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
-import { blocksAccess, isMove, isReinstate, volumeUsedBy } from "./record.ts";
+import { blocksAccess, isMove, isReinstate, volumeUsedBy } from "../../records/move.ts";
 
 export interface VolumeHold {
   readonly nodeId: string;

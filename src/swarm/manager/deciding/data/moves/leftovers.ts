@@ -7,7 +7,7 @@ import type { Reader } from "../../../../store/memory.ts";
 import { isGone } from "../../../../volumes/copies.ts";
 import type { DataIdentity, IdentitySet, UnfinishedTransfer } from "../../../../volumes/transfers.ts";
 import { allPins } from "../pins/records.ts";
-import { type MoveRole, nodeIdOf } from "./record.ts";
+import { type MoveRole, nodeIdOf } from "../../records/move.ts";
 import { withProof } from "../copies/proofs.ts";
 
 /**

@@ -9,11 +9,11 @@ import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { isBindPath } from "../../../../volumes/storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
-import { newTask } from "../../orchestrator/tasks/task.ts";
+import { newTask } from "../../plan/tasks/task.ts";
 import { byAge } from "../../../common/tasks.ts";
-import { stays } from "../pins/pinned.ts";
+import { stays } from "../../records/pinned.ts";
 import { boundBy, storedPins } from "../pins/pins.ts";
-import { slotKey } from "./record.ts";
+import { slotKey } from "../../records/move.ts";
 
 /** A slot with the task that it would get next. */
 export interface Member {

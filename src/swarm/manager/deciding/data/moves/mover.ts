@@ -26,7 +26,7 @@ import { allPins } from "../pins/records.ts";
 import { surveyObstacle, unmanagedUser } from "./access.ts";
 import { endingOf, identitySetOf } from "./leftovers.ts";
 import { tasksToPrepare } from "./plan.ts";
-import { allMoves, hasEnded, isMove, isReinstate, isUnderWay, nodeIdOf } from "./record.ts";
+import { allMoves, hasEnded, isMove, isReinstate, isUnderWay, nodeIdOf } from "../../records/move.ts";
 import { type MoveStep, stepsOf } from "./steps.ts";
 import { aborted, adopt, advance, afterPass, nextPass, recovered, sealed, stopped, toFinal } from "./transitions.ts";
 import { sameList } from "../../../../../base/collections/list.ts";

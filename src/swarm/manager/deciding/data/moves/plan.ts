@@ -16,13 +16,13 @@ import type { MoveRefusal } from "../../../../volumes/move-views.ts";
 import { anonymousPaths, isBindPath, mountsOf, storageName } from "../../../../volumes/storage.ts";
 import { FilterPipeline } from "../../scheduler/filters.ts";
 import { NodeSet } from "../../scheduler/nodes.ts";
-import { coveredStorage, declaresDatabase, looseDirectories, stays, uncoveredStorage } from "../pins/pinned.ts";
+import { coveredStorage, declaresDatabase, looseDirectories, stays, uncoveredStorage } from "../../records/pinned.ts";
 import { boundBy, storedPins } from "../pins/pins.ts";
 import { book } from "../../scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../../../common/tasks.ts";
 import { reportedServer } from "../writers/servers.ts";
 import { groupOf, type Member, memberLabel, memberOf } from "./members.ts";
-import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "./record.ts";
+import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "../../records/move.ts";
 import { reinstatedTasks } from "./reinstate.ts";
 import { convertBind, pinCommandLine, placementAdvice, placementRemedies } from "./remedies.ts";
 

@@ -16,15 +16,14 @@ import { nodeNameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { MoveNodes } from "../../../../volumes/move-status.ts";
 import type { NestedVolumeView } from "../../../../volumes/move-views.ts";
-import type { TaskCheck } from "../../../../calls/check-calls.ts";
-import { checkCalls, missingFilesCall } from "../../../../calls/check-calls.ts";
+import { type TaskCheck, checkCalls, missingFilesCall } from "../../../../calls/check-calls.ts";
 import { keepsVolumeAt, storageName } from "../../../../volumes/storage.ts";
-import { canCheck } from "../../orchestrator/fetching/fetch-rules.ts";
-import { stays } from "../pins/pinned.ts";
+import { canCheck } from "../../plan/fetching/fetch-rules.ts";
+import { stays } from "../../records/pinned.ts";
 import { allPins } from "../pins/records.ts";
 import { checkBeforeCopy } from "../pins/start-checks.ts";
 import { isDesiredRunning } from "../../../common/tasks.ts";
-import { isJobTask, isReinstate, usersOf } from "./record.ts";
+import { isJobTask, isReinstate, usersOf } from "../../records/move.ts";
 import type { NodeCaller } from "../../../../calls/node-call.ts";
 
 const slotName = ({ serviceAnnotations, slot, jobIteration }: Task): string =>

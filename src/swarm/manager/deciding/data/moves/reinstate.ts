@@ -15,13 +15,13 @@ import { reportsCopies } from "../../../../volumes/copies.ts";
 import { storageName } from "../../../../volumes/storage.ts";
 import { FilterPipeline } from "../../scheduler/filters.ts";
 import { NodeSet } from "../../scheduler/nodes.ts";
-import { looseDirectories, stays } from "../pins/pinned.ts";
+import { looseDirectories, stays } from "../../records/pinned.ts";
 import { boundBy, placeOfPin, storedPins } from "../pins/pins.ts";
 import { book } from "../../scheduler/place.ts";
 import { isLost, isReconnecting } from "../../../common/tasks.ts";
 import { unmanagedUser } from "./access.ts";
 import { memberOf } from "./members.ts";
-import { allMoves, blocksAccess, volumeUsedBy, writeMove } from "./record.ts";
+import { allMoves, blocksAccess, volumeUsedBy, writeMove } from "../../records/move.ts";
 
 const STOP_TIMEOUT_MS = 3_600_000;
 

@@ -5,7 +5,7 @@ import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { composeAdvice, isComposeService } from "../../../../specs/compose-services.ts";
 import { nameOf, nodeNameOf } from "../../../../status/names.ts";
 import { nodeStorageOf } from "../../../../volumes/storage.ts";
-import { meets, parseConstraints } from "../../scheduler/constraints.ts";
+import { meets, parseConstraints } from "../../records/constraints.ts";
 import { shellWord } from "../../../../../base/quoting.ts";
 import type { Member } from "./members.ts";
 

@@ -17,7 +17,7 @@ import { isGone } from "../../../../volumes/copies.ts";
 import { timestampMs } from "../../../common/defaults.ts";
 import { exitReason, isLost, isOnNode, isOver, isRefused, stateOf, byAge, createdAt } from "../../../common/tasks.ts";
 import { awaitedNode } from "../copies/awaited.ts";
-import { stays } from "../pins/pinned.ts";
+import { stays } from "../../records/pinned.ts";
 import { jobFailure } from "./access.ts";
 import {
   blockingJobName,
@@ -29,7 +29,7 @@ import {
   nodeIdOf,
   slotKey,
   usersOf,
-} from "./record.ts";
+} from "../../records/move.ts";
 
 const { COPYING, STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 const { STOP, REPLACE } = VolumeMove_Kind;

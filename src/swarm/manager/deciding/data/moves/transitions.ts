@@ -14,7 +14,7 @@ import type { Transaction } from "../../../../store/transaction.ts";
 import { isGone } from "../../../../volumes/copies.ts";
 import { refusalText } from "../../../../volumes/move-status.ts";
 import type { PassStatus, UnfinishedTransfer } from "../../../../volumes/transfers.ts";
-import { evict } from "../../orchestrator/evict.ts";
+import { evict } from "../evict.ts";
 import { isDesiredRunning, isOnNode } from "../../../common/tasks.ts";
 import { allPins } from "../pins/records.ts";
 import { failJob, isStillPinned, unmanagedUser } from "./access.ts";
@@ -31,7 +31,7 @@ import {
   slotKey,
   usersOf,
   writeMove,
-} from "./record.ts";
+} from "../../records/move.ts";
 import { reinstatedTasks, reinstateObstacle } from "./reinstate.ts";
 
 const { STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;

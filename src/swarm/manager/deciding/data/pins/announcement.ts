@@ -6,7 +6,7 @@ import { ObjectTables } from "../../../../store/memory.ts";
 import { isJob } from "../../../common/tasks.ts";
 import { candidateDirectories } from "./directories.ts";
 import { changedReaders } from "./groups.ts";
-import { needsSingleWriter, staysByDefault } from "./pinned.ts";
+import { needsSingleWriter, staysByDefault } from "../../records/pinned.ts";
 
 const startsFirst = ({ spec }: Service): boolean =>
   [spec?.update?.order, spec?.rollback?.order].includes(UpdateConfig_UpdateOrder.START_FIRST);

@@ -6,7 +6,7 @@ import { nameOf } from "../../../../status/names.ts";
 import { versionOf } from "../../../../store/objects.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { mountsOf, pinnableStorageOf, writtenStorage } from "../../../../volumes/storage.ts";
-import { evict } from "../../orchestrator/evict.ts";
+import { evict } from "../evict.ts";
 import { isDesiredRunning, isJob, isOnNode, isScaledToZero, stateOf } from "../../../common/tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { becomePredecessor } from "../placement/predecessor.ts";
@@ -30,7 +30,7 @@ import {
   staysByDefault,
   staysByRequest,
   writtenDirectories,
-} from "./pinned.ts";
+} from "../../records/pinned.ts";
 import { confirmsPins, MAX_LEFTOVER_PINS, pinnedSources, pinsOfName, placeOfPin, placeOfTask } from "./pins.ts";
 import { allPins, pinRecordOf, writePins } from "./records.ts";
 import { inheritPin, rememberPin } from "./remembered.ts";

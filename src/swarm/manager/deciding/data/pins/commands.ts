@@ -8,7 +8,7 @@ import type { Transaction } from "../../../../store/transaction.ts";
 import { isGlobal } from "../../../common/tasks.ts";
 import { rpcError } from "../../../common/errors.ts";
 import { writeService } from "./changes.ts";
-import { canBePinned, stays } from "./pinned.ts";
+import { canBePinned, stays } from "../../records/pinned.ts";
 import { allPins } from "./records.ts";
 import { rememberName } from "./remembered.ts";
 

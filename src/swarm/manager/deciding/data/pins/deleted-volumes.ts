@@ -2,9 +2,9 @@
 import type { DeletedVolume } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Transaction } from "../../../../store/transaction.ts";
-import { evict } from "../../orchestrator/evict.ts";
+import { evict } from "../evict.ts";
 import { isDesiredRunning, isOnNode } from "../../../common/tasks.ts";
-import { modelTask, stays } from "./pinned.ts";
+import { modelTask, stays } from "../../records/pinned.ts";
 import { pinnedSources, placeOfPin, placeOfTask } from "./pins.ts";
 import { allPins, writePins } from "./records.ts";
 

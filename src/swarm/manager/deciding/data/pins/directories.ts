@@ -23,7 +23,7 @@ import {
   replicasOf,
   staysByRequest,
   writtenDirectories,
-} from "./pinned.ts";
+} from "../../records/pinned.ts";
 import { excludesNode, hasEverStarted, pinsOfName, withPins } from "./pins.ts";
 import { allPins, knowsDatabases, pinRecordOf, writePinRecord, writePins } from "./records.ts";
 

@@ -6,7 +6,7 @@ import type { PinRecord, Service, Task } from "#proto/docker/swarmkit/objects_pb
 import { memoizeList } from "../../../../../base/collections/memo.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { isBindPath, type TaskStorage, writtenStorage } from "../../../../volumes/storage.ts";
-import { canBePinned, coveredStorage, modelTask, plainVolumes, writesPlainVolume } from "./pinned.ts";
+import { canBePinned, coveredStorage, modelTask, plainVolumes, writesPlainVolume } from "../../records/pinned.ts";
 import { pinRecordOf } from "./records.ts";
 
 /** The volumes that the service's pin covers. Bind mounts join no group: unrelated services mount the same paths. */

@@ -15,8 +15,8 @@ import type { ObjectStore } from "../../../../store/store.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { expandedSource, mountsOf } from "../../../../volumes/storage.ts";
 import { ReconcileLoop } from "../../../common/loop.ts";
-import { lastStarted } from "../../orchestrator/tasks/task.ts";
-import { stays } from "./pinned.ts";
+import { lastStarted } from "../../plan/tasks/task.ts";
+import { stays } from "../../records/pinned.ts";
 import { pinsOfName } from "./pins.ts";
 import { writePins, allPins } from "./records.ts";
 

@@ -8,12 +8,12 @@ import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { hasSameHostPath, isBindPath, pinnableStorageOf } from "../../../../volumes/storage.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { constraintsOf, meets } from "../../records/constraints.ts";
 import { isDesiredRunning, isJob, isOnNode, wasRunning } from "../../../common/tasks.ts";
 import { isHeldPin } from "../moves/access-site.ts";
 import { lastServed } from "../placement/predecessor.ts";
 import { groupVolumes } from "./groups.ts";
-import { modelTask, pinnedBy, stays, staysByDefault, staysByRequest } from "./pinned.ts";
+import { modelTask, pinnedBy, stays, staysByDefault, staysByRequest } from "../../records/pinned.ts";
 import { boundBy, excludesNode, pinnedSources, placeOfPin, renamedPins, storedPins, withPins } from "./pins.ts";
 import { writePins } from "./records.ts";
 

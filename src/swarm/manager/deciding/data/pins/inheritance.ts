@@ -6,11 +6,11 @@ import type { Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../../status/names.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isBindPath, writtenStorage } from "../../../../volumes/storage.ts";
-import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
-import { modelTask, stays } from "./pinned.ts";
+import { nextTaskOf } from "../../plan/tasks/task.ts";
+import { modelTask, stays } from "../../records/pinned.ts";
 import { excludesNode, hasEverStarted, ownsVolume } from "./pins.ts";
 import type { Reader } from "../../../../store/memory.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { constraintsOf, meets } from "../../records/constraints.ts";
 import { allPins, writePins } from "./records.ts";
 import { commonStorage, successorKey } from "./successors.ts";
 

@@ -8,8 +8,8 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nameOf } from "../../../../status/names.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { byAge, hasStarted, isDesiredRunning, isOnNode } from "../../../common/tasks.ts";
-import { evict } from "../../orchestrator/evict.ts";
-import { canBePinned, coveredStorage, isPinTurnedOff, replicasOf } from "./pinned.ts";
+import { evict } from "../evict.ts";
+import { canBePinned, coveredStorage, isPinTurnedOff, replicasOf } from "../../records/pinned.ts";
 import { pinsOfName, withPins } from "./pins.ts";
 import { allPins, knowsDatabases, writePins } from "./records.ts";
 

@@ -23,9 +23,9 @@ import { labelValue } from "../../../../../base/labels/values.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf } from "../../../../volumes/storage.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
+import { constraintsOf, meets } from "../../records/constraints.ts";
 import { hasStarted, isDesiredRunning, isLost, isOnNode } from "../../../common/tasks.ts";
-import { coveredStorage, replicasOf, stays } from "./pinned.ts";
+import { coveredStorage, replicasOf, stays } from "../../records/pinned.ts";
 import { allPins } from "./records.ts";
 
 export const placeOfPin = (pin: Pick<VolumePin, "nodeId" | "slot" | "serviceName">): string =>

@@ -5,7 +5,7 @@ import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { writtenStorage } from "../../../../volumes/storage.ts";
 import { formerNameOf } from "./inheritance.ts";
-import { allowsMultipleWriters, canBePinned, isPinTurnedOff, modelTask, staysByRequest } from "./pinned.ts";
+import { allowsMultipleWriters, canBePinned, isPinTurnedOff, modelTask, staysByRequest } from "../../records/pinned.ts";
 import { excludesNode, MAX_LEFTOVER_PINS, pinsOfName } from "./pins.ts";
 import { commonStorage, environmentKey } from "./successors.ts";
 

@@ -27,7 +27,7 @@ import {
 } from "../../../../volumes/storage.ts";
 import { isDesiredRunning, isOnNode, stateOf } from "../../../common/tasks.ts";
 import { referenceTo } from "../copies/advice.ts";
-import { mustWriteAlone, stays } from "./pinned.ts";
+import { mustWriteAlone, stays } from "../../records/pinned.ts";
 import { hasEverStarted } from "./pins.ts";
 import { allPins } from "./records.ts";
 

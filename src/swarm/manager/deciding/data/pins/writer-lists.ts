@@ -8,7 +8,7 @@ import { nameOf } from "../../../../status/names.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isScaledToZero } from "../../../common/tasks.ts";
 import { isFurtherReplica } from "../writers/replicas.ts";
-import { coveredStorage } from "./pinned.ts";
+import { coveredStorage } from "../../records/pinned.ts";
 import { pinRecordOf, writePinRecord } from "./records.ts";
 import { mountKey } from "./successors.ts";
 

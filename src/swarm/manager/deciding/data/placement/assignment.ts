@@ -12,7 +12,7 @@ import { isSameReport } from "../copies/requests.ts";
 import { admitJob } from "../moves/access.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../moves/holds.ts";
 import { keptHostnameFor } from "../pins/host-names.ts";
-import { coveredStorage, pinnedBy, serviceForTask, stays } from "../pins/pinned.ts";
+import { coveredStorage, pinnedBy, serviceForTask, stays } from "../../records/pinned.ts";
 import { allows, pinnedSources, requiredData, requiredVolumes, storedPins, withPins } from "../pins/pins.ts";
 import { knowsDatabases, pinRecordOf, pinsChangedBy, writePins } from "../pins/records.ts";
 import { startCheckFor } from "../pins/start-checks.ts";

@@ -10,7 +10,7 @@ import { isJob } from "../../../common/tasks.ts";
 import { hostPorts } from "../../scheduler/nodes.ts";
 import { databasePins } from "../pins/directories.ts";
 import { groupMembers, groupVolumes } from "../pins/groups.ts";
-import { allowsMultipleWriters, coveredStorage, looseDirectories, modelTask } from "../pins/pinned.ts";
+import { allowsMultipleWriters, coveredStorage, looseDirectories, modelTask } from "../../records/pinned.ts";
 import { boundBy, excludesNode, sharesVolumesWithReplicas } from "../pins/pins.ts";
 import { databaseMounts, separatesReplicas } from "../writers/replicas.ts";
 import { holdsDatabase } from "../writers/servers.ts";

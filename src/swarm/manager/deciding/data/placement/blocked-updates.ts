@@ -10,7 +10,7 @@ import type { Reader } from "../../../../store/memory.ts";
 import { isBindPath, storageName } from "../../../../volumes/storage.ts";
 import { hasStarted, isJob } from "../../../common/tasks.ts";
 import { isReleasedForUpdate, pinInputs } from "../pins/excluded-data.ts";
-import { modelTask, stays } from "../pins/pinned.ts";
+import { modelTask, stays } from "../../records/pinned.ts";
 import { separationWait } from "../writers/replicas.ts";
 import { writerWait } from "../writers/waits.ts";
 import { bindingOf } from "./binding.ts";

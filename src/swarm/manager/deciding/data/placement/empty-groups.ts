@@ -16,13 +16,13 @@ import { type NodeCallers, searchVolumes } from "../../../../volumes/volume-sear
 import { timestampMs } from "../../../common/defaults.ts";
 import { ReconcileLoop } from "../../../common/loop.ts";
 import { isDesiredRunning, isJob, isLost, isOnNode } from "../../../common/tasks.ts";
-import { evict } from "../../orchestrator/evict.ts";
+import { evict } from "../evict.ts";
 import { memberOf } from "../moves/members.ts";
 import { targetRefusals } from "../moves/plan.ts";
-import { allMoves, blocksAccess } from "../moves/record.ts";
+import { allMoves, blocksAccess } from "../../records/move.ts";
 import { hostDirectories } from "../pins/directories.ts";
 import { groupVolumes } from "../pins/groups.ts";
-import { modelTask, stays, uncoveredStorage } from "../pins/pinned.ts";
+import { modelTask, stays, uncoveredStorage } from "../../records/pinned.ts";
 import { pinnedSources, placeOfPin, placeOfTask, storedPins } from "../pins/pins.ts";
 import { allPins, knowsDatabases, pinRecordOf, writePins } from "../pins/records.ts";
 import { withGroup } from "../pins/release.ts";

@@ -17,8 +17,8 @@ import {
   volumeNameOnNode,
 } from "../../../../volumes/volume-search.ts";
 import { isDesiredRunning } from "../../../common/tasks.ts";
-import { constraintsOf, meets } from "../../scheduler/constraints.ts";
-import { plainVolumes, staysByDefault } from "../pins/pinned.ts";
+import { constraintsOf, meets } from "../../records/constraints.ts";
+import { plainVolumes, staysByDefault } from "../../records/pinned.ts";
 import { allows, sharesVolumesWithReplicas } from "../pins/pins.ts";
 import type { Binding } from "./binding.ts";
 

@@ -9,7 +9,7 @@ import { isAccessTask } from "../../../../volumes/access.ts";
 import { hostPorts, type NodeSet } from "../../scheduler/nodes.ts";
 import { placeTasks } from "../../scheduler/place.ts";
 import { isDesiredRunning, isJob } from "../../../common/tasks.ts";
-import { coveredStorage } from "../pins/pinned.ts";
+import { coveredStorage } from "../../records/pinned.ts";
 import { pinsOfName } from "../pins/pins.ts";
 import { allPins } from "../pins/records.ts";
 

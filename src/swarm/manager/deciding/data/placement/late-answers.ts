@@ -29,10 +29,10 @@ import {
   type VolumeSearchResult,
 } from "../../../../volumes/volume-search.ts";
 import { ReconcileLoop } from "../../../common/loop.ts";
-import { nextTaskOf } from "../../orchestrator/tasks/task.ts";
+import { nextTaskOf } from "../../plan/tasks/task.ts";
 import { isDesiredRunning, isLost } from "../../../common/tasks.ts";
 import { referenceTo } from "../copies/advice.ts";
-import { stays } from "../pins/pinned.ts";
+import { stays } from "../../records/pinned.ts";
 import { writePins, allPins } from "../pins/records.ts";
 
 const DEBOUNCE_MS = 1_000;

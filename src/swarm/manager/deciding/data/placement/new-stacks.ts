@@ -7,7 +7,7 @@ import type { Clock } from "../../../../../base/time/clock.ts";
 import { stackOf } from "../../../../specs/start-order.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { groupVolumes } from "../pins/groups.ts";
-import { canBePinned, isPinTurnedOff, plainVolumes } from "../pins/pinned.ts";
+import { canBePinned, isPinTurnedOff, plainVolumes } from "../../records/pinned.ts";
 import { allPins } from "../pins/records.ts";
 import { needsRoom } from "./kept-room.ts";
 

@@ -1,32 +1,13 @@
-/**
- * A replacement prefers the node on which the task that it replaces has written, and reports the data that it leaves
- * there if it starts elsewhere. Only a pin does more. This module is pure.
- */
-import { create } from "@bufbuild/protobuf";
-import { type Predecessor, PredecessorSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Predecessor, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
-import { isBindPath, nodeStorageOf, storageName } from "../../../../volumes/storage.ts";
+import { isBindPath, storageName } from "../../../../volumes/storage.ts";
 import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { type Placement, placeTasks } from "../../scheduler/place.ts";
 import { byAge, hasStarted, isDesiredRunning, stateOf, wasRunning } from "../../../common/tasks.ts";
 import { allPins } from "../pins/records.ts";
-
-const writtenSources = (task: Task): string[] =>
-  nodeStorageOf(task).flatMap(({ source, writable }) => (writable ? source : []));
-
-/**
- * The `predecessor` of the task that replaces this one. A task that is given up before its node has reported its start
- * does not count as the volume's last user, and neither does a successor that never took over.
- */
-export function asPredecessor(task: Task): Predecessor | undefined {
-  const sources = hasStarted(task) && !task.neverHeldSlot ? writtenSources(task) : [];
-  const wasChecked = task.writerCheck !== undefined && task.status?.mounts?.database?.server !== "";
-  return sources.length > 0
-    ? create(PredecessorSchema, { nodeId: task.nodeId, sources, wasChecked })
-    : task.predecessor;
-}
+import { writtenSources, asPredecessor } from "../../records/predecessor.ts";
 
 /**
  * Where a slot with these tasks serves, or else last served, and a task that shows its mounts. That is never the node
@@ -57,11 +38,6 @@ function isForcedToSpread(task: Task, home: NodeInfo, view: Reader): boolean {
     .sort((a, b) => byAge(b, a));
   return predecessor?.spec !== undefined && predecessor.spec.forceUpdate < task.spec.forceUpdate;
 }
-
-/** Whether the task writes to storage that its predecessor has used on this node. */
-export const followsDataTo = (task: Task, nodeId: string): boolean =>
-  task.predecessor?.nodeId === nodeId &&
-  writtenSources(task).some((source) => task.predecessor?.sources.includes(source));
 
 /**
  * Places a task on the node of its predecessor; undefined if the ordinary rules decide. The arguments are those of

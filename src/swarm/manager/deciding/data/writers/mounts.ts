@@ -12,7 +12,7 @@ import { hasFeature } from "../../../../specs/features.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isDesiredRunning, isJob, stateOf } from "../../../common/tasks.ts";
-import { allowsMultipleWriters, coveredStorage, declaresDatabase } from "../pins/pinned.ts";
+import { allowsMultipleWriters, coveredStorage, declaresDatabase } from "../../records/pinned.ts";
 import { pinRecordOf, writePinRecord } from "../pins/records.ts";
 import { imageServer, mountOfPin, onlyShares, placeOfMount, programKey, reportedServer, slotPin } from "./servers.ts";
 import { isWriting, type MountUse, type Rival, rivalsOn } from "./waits.ts";

@@ -15,7 +15,7 @@ import {
   declaresDatabase,
   looseDirectories,
   modelTask,
-} from "../pins/pinned.ts";
+} from "../../records/pinned.ts";
 import { mayBeCluster, pinnedSources, pinsOfName, precedingSlots, sharesVolumesWithReplicas } from "../pins/pins.ts";
 import { allPins } from "../pins/records.ts";
 import { commandServer, mountOfPin, onlyShares, slotPin } from "./servers.ts";

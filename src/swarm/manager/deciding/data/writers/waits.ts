@@ -25,7 +25,7 @@ import {
   modelTask,
   replicasOf,
   stays,
-} from "../pins/pinned.ts";
+} from "../../records/pinned.ts";
 import { placeOfPin, placeOfTask } from "../pins/pins.ts";
 import { pinRecordOf } from "../pins/records.ts";
 import {

@@ -4,7 +4,7 @@ import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { writtenStorage } from "../../../../volumes/storage.ts";
 import { isScaledToZero } from "../../../common/tasks.ts";
-import { canBePinned, modelTask, replicasOf, stays } from "../pins/pinned.ts";
+import { canBePinned, modelTask, replicasOf, stays } from "../../records/pinned.ts";
 import { pinsOfName } from "../pins/pins.ts";
 import { allPins } from "../pins/records.ts";
 import { bindingOf } from "../placement/binding.ts";

@@ -13,7 +13,7 @@ import {
   recordVolumesWithOptions,
 } from "../../../../../../src/swarm/manager/deciding/data/pins/changes.ts";
 import { endDeletedVolume } from "../../../../../../src/swarm/manager/deciding/data/pins/deleted-volumes.ts";
-import { pinnedBy } from "../../../../../../src/swarm/manager/deciding/data/pins/pinned.ts";
+import { pinnedBy } from "../../../../../../src/swarm/manager/deciding/records/pinned.ts";
 import { pinnedSources } from "../../../../../../src/swarm/manager/deciding/data/pins/pins.ts";
 import { writePins } from "../../../../../../src/swarm/manager/deciding/data/pins/records.ts";
 import { containerOf } from "../../../../../../src/swarm/specs/image-pin.ts";

@@ -23,7 +23,7 @@ import { volumeRecordsOf } from "../../../../../../src/diagnostics/rows/service-
 import { markRestored } from "../../../../../../src/swarm/manager/deciding/allocator/holdings.ts";
 import { listJobs } from "../../../../../../src/swarm/manager/deciding/jobs/status.ts";
 import { failJob } from "../../../../../../src/swarm/manager/deciding/data/moves/access.ts";
-import { writeMove } from "../../../../../../src/swarm/manager/deciding/data/moves/record.ts";
+import { writeMove } from "../../../../../../src/swarm/manager/deciding/records/move.ts";
 import { byAge } from "../../../../../../src/swarm/manager/common/tasks.ts";
 import { taskError } from "../../../../../../src/swarm/status/service-status.ts";
 import { swarmReturnFindings } from "../../../../../../src/takeover/swarm/check-return.ts";

@@ -13,10 +13,10 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../../../../src/base/log.ts";
 import { systemClock } from "../../../../../../src/base/time/clock.ts";
+import { lastHolder } from "../../../../../../src/swarm/manager/deciding/plan/tasks/task.ts";
+import { isUpdateWaiting } from "../../../../../../src/swarm/manager/deciding/records/update-status.ts";
 import { FirstTerm } from "../../../../../../src/swarm/manager/host/first-term.ts";
 import { missingSlotRecords } from "../../../../../../src/swarm/manager/deciding/migrations/slot-records.ts";
-import { lastHolder } from "../../../../../../src/swarm/manager/deciding/orchestrator/tasks/task.ts";
-import { isUpdateWaiting } from "../../../../../../src/swarm/manager/deciding/orchestrator/updates/update-status.ts";
 import { schemaVersionAfter, storedSchemaVersion } from "../../../../../../src/swarm/specs/schema-version.ts";
 import { MemoryBackend } from "../../../../../../src/swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../../../../../src/swarm/store/store.ts";

@@ -8,7 +8,7 @@ import {
   PortConfig_PublishMode,
   TaskState,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { meets, parseConstraints } from "../../../../../../src/swarm/manager/deciding/scheduler/constraints.ts";
+import { meets, parseConstraints } from "../../../../../../src/swarm/manager/deciding/records/constraints.ts";
 import { NodeInfo } from "../../../../../../src/swarm/manager/deciding/scheduler/nodes.ts";
 import { placeTasks } from "../../../../../../src/swarm/manager/deciding/scheduler/place.ts";
 

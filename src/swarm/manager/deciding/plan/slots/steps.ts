@@ -1,0 +1,175 @@
+/**
+ * Decides which of a slot's tasks to stop, create and start, given its state and the decision of `budget.ts`. This
+ * module is pure. docs/internals/slots.md has the state diagram.
+ *
+ *     urgent cause, stop-first update:  stop + create (READY) ──> predecessor gone ──> start
+ *     start-first update or move:       create (RUNNING) ──> successor runs ──> stop
+ *     stop-first move:                  create (READY) ──> successor prepared ──> stop ──> predecessor gone ──> start
+ *
+ * A task is created as RUNNING only if it may run beside its predecessors. Any other waits in READY for `starts.ts`, so
+ * that a slot has one writer. The steps follow from the stored tasks, so a new leader can continue after any of them.
+ */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { isStateful } from "../../../../volumes/storage.ts";
+import { isOnNode, isToMove } from "../../../common/tasks.ts";
+import type { Admission } from "./budget.ts";
+import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle, updatesStartFirst } from "./causes.ts";
+import type { OrchestratorInputs } from "../inputs.ts";
+import { nextTask, updatedTask } from "../tasks/next-task.ts";
+import { hasExitedForGood } from "./read-slot.ts";
+import { hasExitedByItself, sharesAttempts, withRestart } from "../../records/restarts.ts";
+import {
+  isMoveCause,
+  isOccupied,
+  type OccupiedSlot,
+  type Slot,
+  type StopReason,
+  type TaskStop,
+  type TaskWait,
+  type VacantSlot,
+  type WaitReason,
+} from "./slot.ts";
+import { handoverStop, turnStops } from "./stops.ts";
+import { isKeptForTrial } from "../rollouts/earlier-version.ts";
+import { lastHolder } from "../tasks/task.ts";
+
+const { READY, RUNNING } = TaskState;
+
+/** The steps that change the store. */
+export type StoreStep =
+  | { readonly do: "create" | "start" | "begin move"; readonly task: Task }
+  | { readonly do: "add to history"; readonly task: Task; readonly before: Task }
+  | { readonly do: "cancel move"; readonly task: Task; readonly reason: string }
+  | ({ readonly do: "stop" } & TaskStop)
+  | ({ readonly do: "wait" } & TaskWait);
+
+export type SlotStep =
+  | StoreStep
+  /** These steps change only the progress of an update. */
+  | { readonly do: "await image"; readonly task: Task }
+  | { readonly do: "count rejection"; readonly task: Task }
+  | { readonly do: "monitor"; readonly task: Task };
+
+export const stop = (decided: TaskStop): StoreStep => ({ do: "stop", ...decided });
+const wait = (task: Task, reason: WaitReason): StoreStep => ({ do: "wait", task, reason });
+
+/**
+ * The steps that are due in a slot. `admission` is undefined if the slot has not requested a turn. If a task has
+ * several wait steps, users see the first.
+ */
+export function slotSteps(slot: Slot, admission: Admission | undefined, world: OrchestratorInputs): SlotStep[] {
+  const steps = isOccupied(slot) ? occupiedSteps(slot, admission, world) : vacantSteps(slot, admission, world);
+  return [...slot.stops.map(stop), ...steps];
+}
+
+function vacantSteps(slot: VacantSlot, admission: Admission | undefined, world: OrchestratorInputs): SlotStep[] {
+  switch (slot.phase) {
+    case "empty": {
+      // Scaled down and up again: the earlier task may still write a volume that other nodes mount too.
+      const hasWriter = slot.tasks.some((task) => isOnNode(task) && isStateful(task));
+      return [{ do: "create", task: nextTask(slot, lastHolder(slot.tasks), hasWriter ? READY : RUNNING, world) }];
+    }
+    case "interrupted":
+      if (slot.update === "due") return createForUpdate(slot, slot.last, world);
+      return replaceEnded(slot.last, slot.cause, nextTask(slot, slot.last, READY, world), world);
+    case "finished":
+      return admission === "admitted"
+        ? createForUpdate(slot, slot.last, world)
+        : awaitPrerequisite(slot, slot.last, world);
+    case "removed":
+      return [];
+  }
+}
+
+function occupiedSteps(slot: OccupiedSlot, admission: Admission | undefined, world: OrchestratorInputs): SlotStep[] {
+  const replacement = replacementSteps(slot, admission, world);
+  const isStopped = (task: Task) => replacement.some((step) => step.do === "stop" && step.task === task);
+  const steps: SlotStep[] = [];
+  if (slot.cancelledMove) steps.push({ do: "cancel move", task: slot.current, reason: slot.cancelledMove });
+  for (const { task, reason } of slot.waits) if (!isStopped(task)) steps.push(wait(task, reason));
+  // If this plan stops the current task, start nothing yet. The next plan waits for that task as a predecessor.
+  if (!isStopped(slot.current))
+    for (const task of slot.startable) if (!isStopped(task)) steps.push({ do: "start", task });
+  return [...steps, ...replacement];
+}
+
+function replacementSteps(slot: OccupiedSlot, admission: Admission | undefined, world: OrchestratorInputs): SlotStep[] {
+  const { current, retry, cause } = slot;
+  if (cause === "failover") return continueFailover(slot, world);
+  if (admission === "admitted" && slot.update === "due") return beginUpdate(slot, world);
+  if (admission === "admitted" && slot.phase === "running") return beginMove(slot, world);
+
+  const handover = handoverStop(slot, world);
+  if (handover) return admission === "turn" ? [wait(current, { for: "turn" })] : [stop(handover)];
+
+  const steps = retry ? replaceEnded(retry.task, retry.reason, nextTask(slot, retry.task, READY, world), world) : [];
+  if (slot.phase === "replacing" && isMoveCause(cause)) return [...steps, ...continueMove(slot, world)];
+
+  steps.push(...awaitPrerequisite(slot, current, world));
+  if (!isMoveCause(cause)) {
+    if (cause && isToLeaveNode(current, world)) steps.push(wait(current, { for: "update" }));
+  } else if (admission && admission !== "admitted") steps.push(wait(current, { for: admission }));
+  return steps;
+}
+
+function continueFailover(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
+  const { current, successor, retry } = slot;
+  const handover = handoverStop(slot, world);
+  if (handover) return [stop(handover)];
+  const last = lastHolder(slot.tasks) ?? current;
+  if (successor || (!retry && last.failoverOf === current.id && hasExitedForGood(last))) return [];
+  const task = { ...nextTask(slot, retry?.task ?? current, READY, world), failoverOf: current.id };
+  return retry ? replaceEnded(retry.task, retry.reason, task, world) : [{ do: "create", task }];
+}
+
+/** A restart that keeps its version for the trial uses no attempt, so that one is left for the service's spec. */
+function replaceEnded(ended: Task, reason: StopReason, task: Task, world: OrchestratorInputs): SlotStep[] {
+  const isAttempt = reason === "restart" && hasExitedByItself(ended) && sharesAttempts(ended, task);
+  if (isAttempt && task.restarts && !isKeptForTrial(task, world)) task.restarts = withRestart(task.restarts, ended);
+  return [{ do: "create", task }];
+}
+
+/** Begins the slot's update. An existing successor is reused if it already has the right version. */
+function beginUpdate(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
+  const { current, successor } = slot;
+  const stops = turnStops(slot, world).map(stop);
+  if (successor && !isOutdated(successor, world)) return [...stops, { do: "monitor", task: successor }];
+  const replaced = isToLeaveNode(current, world) ? current : (successor ?? current);
+  return [...stops, ...createForUpdate(slot, replaced, world)];
+}
+
+function createForUpdate(slot: Slot, replaced: Task, world: OrchestratorInputs): SlotStep[] {
+  const startsFirst = updatesStartFirst(world.service) && !slot.tasks.some((task) => isLeavingWriter(task, world));
+  const task = updatedTask(slot, replaced, startsFirst ? RUNNING : READY, world);
+  return [
+    { do: "create", task },
+    { do: "monitor", task },
+  ];
+}
+
+function beginMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
+  const { current, cause } = slot;
+  const task = nextTask(slot, current, handoverOf(cause, current, world.service).isStopFirst ? READY : RUNNING, world);
+  if (current.move && isToMove(current)) task.preferredNodeId = current.move.to;
+  return [
+    { do: "create", task },
+    { do: "begin move", task: current },
+  ];
+}
+
+/** A move keeps its turn until the handover, also if its successor is lost. */
+function continueMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
+  const { current, successor, retry, cause } = slot;
+  if (successor || retry) return [wait(current, { for: handoverOf(cause, current, world.service).wait })];
+  if (hasExitedForGood(lastHolder(slot.tasks) ?? current)) return [wait(current, { for: "drain deadline" })];
+  return beginMove(slot, world);
+}
+
+function awaitPrerequisite(slot: Slot, task: Task, world: OrchestratorInputs): SlotStep[] {
+  if (slot.update !== "waiting") return [];
+  const text = updateObstacle(world) ?? world.volumes.dataWait(task);
+  if (text !== undefined) return [wait(task, { for: "prerequisite", text })];
+  const refusal = world.volumes.blockedWait(task);
+  return refusal ? [wait(task, { for: "room", refusal })] : [];
+}
