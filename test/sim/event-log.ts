@@ -1,5 +1,5 @@
 /** Writes the changes of the store and of the containers to a run's log. */
-import { VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { SlotTurn_State, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { StoreChange } from "../../src/swarm/store/store.ts";
@@ -25,6 +25,10 @@ export function describeChange({ kind, action, object }: StoreChange): string {
       mounts.flatMap(({ isWriter, server }) => (isWriter ? `${serviceName}.${slot} ${server}` : [])),
     );
     return `pins of ${object.source}: ${action} ${pins.join(", ")}; writers ${writers.join(", ")}`;
+  }
+  if (kind === "slot") {
+    const { serviceId, key, last, turn } = object;
+    return `slot ${serviceId.slice(0, 4)}.${key}: ${action}, last ${last ? taskName(last) : "none"}, turn ${SlotTurn_State[turn?.state ?? 0]}`;
   }
   const detail =
     kind === "service" ? `v${object.specVersion?.index} ${object.updateStatus?.message ?? object.startHold}` : "";

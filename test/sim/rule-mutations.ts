@@ -19,6 +19,7 @@ const STARTED = "plan/rollouts/started-data.ts";
 const TARGET = "plan/rollouts/rollback-target.ts";
 const BUDGET = "plan/slots/budget.ts";
 const RUN = "plan/updates/update-run.ts";
+const NEXT_ROLLOUT = "{ ...continuedRollout(specVersion, last), begun: false, failed: false, heldBack: false }";
 const CANNOT_BE_KEPT = "hasStoppedWorking(model, world) || !canRunAgain(model, world)";
 
 const mutation = (clause: string, file: string, from: string, to: string, seed?: number): RuleMutation => ({
@@ -54,17 +55,17 @@ export const ruleMutations: readonly RuleMutation[] = [
     "tasks.some((task) => stateOf(task) === TaskState.COMPLETE)",
     23,
   ),
-  mutation("1: passing is final", RECORD, "{ ...last, specVersion }", "{ ...actual, passed: false }", 27),
+  mutation(
+    "1: passing is final",
+    RECORD,
+    "continues ? continuedRollout(specVersion, last) : nextRollout(specVersion, last)",
+    "{ ...actual, passed: false }",
+    27,
+  ),
   mutation("1: passing ends rules 2 and 4", RECORD, "!rollout.passed", "true", 11),
   mutation("2: the batch holds parallelism slots", BUDGET, "taken < parallelism", "taken <= parallelism", 3),
   mutation("2: plus tolerated failures", BUDGET, "!run.hasFailed(slot)", "true", 31),
-  mutation(
-    "2: the next rollout inherits the batch",
-    RECORD,
-    "{ ...last, specVersion, begun: false, failed: false }",
-    "{ ...actual, batch: [] }",
-    3,
-  ),
+  mutation("2: the next rollout inherits the batch", RECORD, NEXT_ROLLOUT, "{ ...actual, batch: [] }", 3),
   mutation("2: every exit in the batch is a failure", RUN, "slotsAwaitingTrial(slots, world).length > 0", "false", 23),
   mutation("2: each deploy retries the batch", BATCH, "!slots.some(isRetried)", "true", 35),
   mutation("2: scaling resumes nothing", RECORD, "onlyScales(service, next, view)", "false", 3),
@@ -77,8 +78,8 @@ export const ruleMutations: readonly RuleMutation[] = [
   ),
   mutation("3: broken slots go first", BUDGET, "!isWorking(slot, world)", "false", 43),
   mutation("3: they do not join the batch", "plan/service.ts", "!isWorking(slot, world)", "false", 43),
-  mutation("3: their failures wait for the working slots", RUN, "this.#alreadyBroken.has(key)", "false", 43),
-  mutation("3: and then count", RUN, "this.#deferred.size > 0", "false", 43),
+  mutation("3: their failures wait for the working slots", RUN, "turn.wasBroken", "false", 43),
+  mutation("3: and then count", RUN, "deferred.length > 0 && !defers()", "false", 43),
   mutation("4: an unreached slot keeps its version", KEPT, CANNOT_BE_KEPT, "true", 35),
   mutation("4: its restarts use no attempt", "plan/slots/steps.ts", "!isKeptForTrial(task, world)", "true", 35),
   mutation("4: a restart that ends early gets the spec", KEPT, CANNOT_BE_KEPT, "!canRunAgain(model, world)", 47),
@@ -109,13 +110,7 @@ export const ruleMutations: readonly RuleMutation[] = [
     'actual && !service.spec.annotations.labels["skein.placement.stay"]',
     59,
   ),
-  mutation(
-    "4: that fact is inherited",
-    RECORD,
-    "{ ...last, specVersion, begun: false, failed: false }",
-    "{ ...actual, started: [] }",
-    63,
-  ),
+  mutation("4: that fact is inherited", RECORD, NEXT_ROLLOUT, "{ ...actual, started: [] }", 63),
   mutation("4: a local volume on another node is other data", STARTED, "nodeId === start.nodeId", "true", 67),
   mutation(
     "5: a rollout that has passed is the target",

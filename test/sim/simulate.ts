@@ -24,17 +24,19 @@ interface SimOptions {
   /** A violation ends the run, unless its invariant is among these. */
   readonly ignored?: readonly string[];
   readonly beforeStart?: (cluster: SimCluster) => void;
+  readonly afterStart?: (swarm: Observer) => void;
   /** Called when the wait of each of the scenario's steps is over. */
   readonly afterStep?: (swarm: Observer) => void;
 }
 
 export async function simulate(scenario: Scenario, options: SimOptions = {}): Promise<SimResult> {
-  const { ignored = [], beforeStart, afterStep } = options;
+  const { ignored = [], beforeStart, afterStart, afterStep } = options;
   using world = new SimWorld(scenario);
   const { cluster, swarm } = world;
   const violations = () => world.violations.filter(({ invariant }) => !ignored.includes(invariant));
   beforeStart?.(cluster);
   await world.start();
+  afterStart?.(swarm);
   const steps: Step[] = [{ do: "deploy" }, { do: "back up", wait: 0 }, ...scenario.steps];
   for (const step of steps) {
     if (violations().length > 0) break;
@@ -74,7 +76,8 @@ export async function settle(swarm: Observer, hasFailed: () => boolean): Promise
     // A task that waits for the operator's choice shows the current sizes and ages of the copies.
     const awaitsChoice = (task?: Task) => task?.status?.err.startsWith("waiting for a choice between");
     if (change.kind === "task" && awaitsChoice(change.old) && awaitsChoice(change.object)) return;
-    const owner = change.kind === "task" ? change.object.serviceId : change.kind === "service" ? change.object.id : "";
+    const owner =
+      "serviceId" in change.object ? change.object.serviceId : change.kind === "service" ? change.object.id : "";
     writes.set(owner, { at: cluster.now, what: describeChange(change) });
   });
   // Tasks that come and go also change their nodes' attachments, and the messages of services that wait for them.

@@ -6,7 +6,7 @@ import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../store/memory.ts";
 
 /** The names of `manager/deciding/migrations/list.ts`, in its order. The list imports the loops' code, so they cannot import it. */
-export const migrationNames = ["slot-records", "volumes", "databases"] as const;
+export const migrationNames = ["slot-records", "volumes", "databases", "slots"] as const;
 export type MigrationName = (typeof migrationNames)[number];
 
 export const SCHEMA_VERSION: number = migrationNames.length;
@@ -30,6 +30,13 @@ const members = (nodes: readonly Node[]): Node[] => nodes.filter(({ managerStatu
 /** The managers that must be upgraded or removed before the store can be migrated to `version`. */
 export const managersBelowSchema = (nodes: readonly Node[], version = SCHEMA_VERSION): Node[] =>
   members(nodes).filter((node) => knownSchemaVersion(node) < version);
+
+/**
+ * Whether slot records go to the backend. A leader of 0.7 would skip them when it rotates the data key, and so leave
+ * them unreadable. Until no such manager is left, each leader keeps them in its memory.
+ */
+export const storesSlots = (view: Reader): boolean =>
+  isMigrated(view, "slots") || managersBelowSchema(view.all("node"), schemaVersionAfter("slots")).length === 0;
 
 /**
  * Says why a node that knows the schema up to `known` cannot become a manager. A migration that all managers know may

@@ -2,7 +2,7 @@
  * The store's in-memory tables and indexes. Objects are immutable: a new version is a new object, so readers may hold
  * on to them.
  */
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { SlotRecord, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type AnyObject, objectKinds, type ObjectKind, storedNameOf, type ObjectOf } from "./objects.ts";
 
 /** Read access to a state of the store. */
@@ -13,17 +13,18 @@ export interface Reader {
   byName<K extends ObjectKind>(kind: K, name: string): ObjectOf<K> | undefined;
   tasksOfService(serviceId: string): Task[];
   tasksOfNode(nodeId: string): Task[];
+  slotsOfService(serviceId: string): SlotRecord[];
 }
 
-/** The tasks for each key. Empty keys are removed. */
-class TaskIndex {
-  #sets = new Map<string, Map<string, Task>>();
+/** The objects for each key. Empty keys are removed. */
+class Index<T extends AnyObject> {
+  #sets = new Map<string, Map<string, T>>();
 
-  set(key: string, task: Task): void {
+  set(key: string, object: T): void {
     if (!key) return;
     const set = this.#sets.get(key);
-    if (set) set.set(task.id, task);
-    else this.#sets.set(key, new Map([[task.id, task]]));
+    if (set) set.set(object.id, object);
+    else this.#sets.set(key, new Map([[object.id, object]]));
   }
 
   delete(key: string, id: string): void {
@@ -31,7 +32,7 @@ class TaskIndex {
     if (set?.delete(id) && set.size === 0) this.#sets.delete(key);
   }
 
-  get(key: string): Task[] {
+  get(key: string): T[] {
     return [...(this.#sets.get(key)?.values() ?? [])];
   }
 }
@@ -39,8 +40,9 @@ class TaskIndex {
 export class ObjectTables implements Reader {
   #objects = new Map<ObjectKind, Map<string, AnyObject>>(objectKinds.map((kind) => [kind, new Map()]));
   #names = new Map<ObjectKind, Map<string, string>>(objectKinds.map((kind) => [kind, new Map()]));
-  #byService = new TaskIndex();
-  #byNode = new TaskIndex();
+  #byService = new Index<Task>();
+  #byNode = new Index<Task>();
+  #slots = new Index<SlotRecord>();
 
   get<K extends ObjectKind>(kind: K, id: string): ObjectOf<K> | undefined {
     return this.#objects.get(kind)?.get(id) as ObjectOf<K> | undefined;
@@ -63,6 +65,10 @@ export class ObjectTables implements Reader {
     return this.#byNode.get(nodeId);
   }
 
+  slotsOfService(serviceId: string): SlotRecord[] {
+    return this.#slots.get(serviceId);
+  }
+
   /** Puts an object in its table; returns the one it replaces. */
   put<K extends ObjectKind>(kind: K, object: ObjectOf<K>): ObjectOf<K> | undefined {
     const old = this.get(kind, object.id);
@@ -70,6 +76,7 @@ export class ObjectTables implements Reader {
     this.#objects.get(kind)?.set(object.id, object);
     const name = storedNameOf(kind, object);
     if (name !== undefined) this.#names.get(kind)?.set(name, object.id);
+    if (kind === "slot") this.#slots.set((object as SlotRecord).serviceId, object as SlotRecord);
     if (kind === "task") {
       const task = object as Task;
       this.#byService.set(task.serviceId, task);
@@ -90,6 +97,7 @@ export class ObjectTables implements Reader {
     const name = storedNameOf(kind, old);
     const names = this.#names.get(kind);
     if (name !== undefined && names?.get(name) === old.id) names.delete(name);
+    if (kind === "slot" && !next) this.#slots.delete((old as SlotRecord).serviceId, old.id);
     if (kind !== "task") return;
     const before = old as Task;
     const after = next as Task | undefined;

@@ -17,6 +17,8 @@ import {
   SecretSchema,
   type Service,
   ServiceSchema,
+  type SlotRecord,
+  SlotRecordSchema,
   type Task,
   TaskSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
@@ -31,6 +33,7 @@ export interface ObjectTypes {
   secret: Secret;
   config: Config;
   pin: PinRecord;
+  slot: SlotRecord;
 }
 
 export type ObjectKind = keyof ObjectTypes;
@@ -46,6 +49,7 @@ export const objectKinds = [
   "secret",
   "config",
   "pin",
+  "slot",
 ] as const satisfies ObjectKind[];
 
 const schemas = {
@@ -57,6 +61,7 @@ const schemas = {
   secret: SecretSchema,
   config: ConfigSchema,
   pin: PinRecordSchema,
+  slot: SlotRecordSchema,
 } as const;
 
 /** True for the name of a kind. */
@@ -103,7 +108,7 @@ export function stamped<T extends AnyObject>(object: T, now: number, version: bi
 
 /** The name by which the object is indexed, lower case; undefined when it has none. */
 export function storedNameOf(kind: ObjectKind, object: AnyObject): string | undefined {
-  if (kind === "task" || kind === "pin") return undefined;
-  const spec = (object as Exclude<AnyObject, Task | PinRecord>).spec;
+  if (kind === "task" || kind === "pin" || kind === "slot") return undefined;
+  const spec = (object as Exclude<AnyObject, Task | PinRecord | SlotRecord>).spec;
   return spec?.annotations?.name.toLowerCase() || undefined;
 }

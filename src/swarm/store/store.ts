@@ -219,9 +219,11 @@ export class ObjectStore {
   async #commit(jobs: Job[], first: Write[]): Promise<void> {
     let writes = first;
     for (let races = 0; races < MAX_RACES; races++) {
-      if (writes.length > 0) {
+      const durable = writes.filter(({ isLocal }) => !isLocal);
+      if (durable.length === 0) this.#applyOwn(writes, this.#revision);
+      else {
         this.#committing = true;
-        const result = await this.#backend.commit(writes).finally(() => {
+        const result = await this.#backend.commit(durable).finally(() => {
           this.#committing = false;
         });
         if (!result.applied) {
@@ -243,13 +245,13 @@ export class ObjectStore {
 
   #applyOwn(writes: Write[], revision: bigint): void {
     const changes: StoreChange[] = [];
-    for (const { kind, id, object } of writes) {
+    for (const { kind, id, object, isLocal } of writes) {
       // If a response was lost, the watch may already have delivered this commit.
       const current = this.#tables.get(kind, id);
-      if (current && versionOf(current) >= revision) continue;
-      const change = this.#apply(kind, id, object && withVersion(object, revision));
+      if (current && versionOf(current) >= (isLocal ? 1n : revision)) continue;
+      const change = this.#apply(kind, id, object && withVersion(object, isLocal ? 0n : revision));
       if (change) changes.push(change);
-      if (!object && this.#watched < revision) this.#tombstones.set(`${kind}/${id}`, revision);
+      if (!object && !isLocal && this.#watched < revision) this.#tombstones.set(`${kind}/${id}`, revision);
     }
     if (revision > this.#revision) this.#revision = revision;
     this.#emit(changes);
@@ -294,7 +296,8 @@ export class ObjectStore {
     const changes: StoreChange[] = [];
     for (const kind of objectKinds) {
       for (const object of this.#tables.all(kind)) {
-        if (present.has(`${kind}/${object.id}`) || versionOf(object) > upTo) continue;
+        const isLocal = kind === "slot" && versionOf(object) === 0n;
+        if (isLocal || present.has(`${kind}/${object.id}`) || versionOf(object) > upTo) continue;
         const change = this.#apply(kind, object.id, undefined);
         if (change) changes.push(change);
       }

@@ -3,7 +3,7 @@
  * of a group commit share one overlay, and a failed one is rolled back to its starting point.
  */
 
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { SlotRecord, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { conflict, notFound, SkeinError } from "../../base/errors.ts";
 import type { Reader, ObjectTables } from "./memory.ts";
 import {
@@ -15,6 +15,7 @@ import {
   stamped,
   versionOf,
 } from "./objects.ts";
+import { storesSlots } from "../specs/schema-version.ts";
 
 export interface Transaction extends Reader {
   /** Adds an object. Its id and name must be unused. */
@@ -37,6 +38,8 @@ export interface Write {
   readonly base: bigint;
   /** The new object, or undefined for a removal. */
   readonly object: AnyObject | undefined;
+  /** The write changes only this manager's memory, where the object has the version 0. See `storesSlots`. */
+  readonly isLocal?: true;
 }
 
 interface Undo {
@@ -86,6 +89,10 @@ export class Overlay implements Transaction {
     return this.#merge("task", this.#base.tasksOfNode(nodeId), (task) => task.nodeId === nodeId);
   }
 
+  slotsOfService(serviceId: string): SlotRecord[] {
+    return this.#merge("slot", this.#base.slotsOfService(serviceId), (slot) => slot.serviceId === serviceId);
+  }
+
   create<K extends ObjectKind>(kind: K, object: ObjectOf<K>): ObjectOf<K> {
     if (this.get(kind, object.id)) throw conflict("object already exists");
     const name = storedNameOf(kind, object);
@@ -130,11 +137,14 @@ export class Overlay implements Transaction {
   /** The net effect: one write per object. */
   writes(): Write[] {
     const result: Write[] = [];
+    const keepsSlotsLocal = this.#writesOf("slot").size > 0 && !storesSlots(this);
     for (const kind of objectKinds) {
       for (const [id, object] of this.#writesOf(kind)) {
         const stored = this.#base.get(kind, id);
         if (!stored && !object) continue;
-        result.push({ kind, id, object, base: stored ? versionOf(stored) : 0n });
+        const base = stored ? versionOf(stored) : 0n;
+        const isLocal = kind === "slot" && base === 0n && (keepsSlotsLocal || !object);
+        result.push({ kind, id, object, base, ...(isLocal && { isLocal }) });
       }
     }
     return result;

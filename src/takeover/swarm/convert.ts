@@ -105,7 +105,7 @@ export function swarmStateForDocker(source: Reader, index: bigint, dockerVersion
     });
   }
   for (const node of source.all("node")) objects.put("node", { ...node, managerStatus: undefined });
-  for (const { id } of source.all("pin")) objects.remove("pin", id);
+  for (const kind of ["pin", "slot"] as const) for (const { id } of source.all(kind)) objects.remove(kind, id);
   // Docker would let any service mount them.
   for (const { id, internal } of source.all("secret")) if (internal) objects.remove("secret", id);
   for (const service of source.all("service")) {

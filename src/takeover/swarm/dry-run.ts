@@ -60,7 +60,7 @@ export async function dryRun(imported: ImportedObjects, clusterId: string, now: 
   const backend = new MemoryBackend();
   await fillStore(backend, imported);
   const store = await ObjectStore.open(backend, clock, log);
-  await migrateBeforeTerm(store);
+  await migrateBeforeTerm(store, now);
   await store.update(announceSchema);
   const loops = startControlLoops(store, clusterId, clock, log);
   await clock.advanceAsync(SIMULATED_MS);

@@ -57,7 +57,7 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
   };
   const store = await ObjectStore.open(slowBackend, clock, log);
   clock.killed.on(() => store.close());
-  await migrateBeforeTerm(store);
+  await migrateBeforeTerm(store, clock.now());
   const authority = createAuthorizer(
     ({ peer }) => ({ cn: cluster.hostAt(peer).nodeIds[Number(peer.split(":")[1])] ?? "", ou: WORKER_OU, o: CLUSTER }),
     CLUSTER,

@@ -109,12 +109,15 @@ export const waitingTasksStart: Invariant = (swarm, fail) =>
             isRecent(Math.max(swarm.timesOf(task).created, swarm.timesOf(one).givenUp), STOP_WAIT_MS)
           );
         };
-        const isDelayed = before.some(
-          (one) =>
-            hasExited(one) &&
-            (!isOutdated(one, service) || isSameVersion(one, task)) &&
-            isRecent(Math.max(swarm.timesOf(task).created, swarm.timesOf(one).ended), restartDelayOf(task)),
-        );
+        // The delay outlasts the deletion of the task that has exited.
+        const isDelayed = swarm
+          .neighboursOf(task)
+          .before.some(
+            (one) =>
+              hasExited(one) &&
+              (!isOutdated(one, service) || isSameVersion(one, task)) &&
+              isRecent(Math.max(swarm.timesOf(task).created, swarm.timesOf(one).ended), restartDelayOf(task)),
+          );
         return isDelayed || before.some(isAwaited) ? [] : `${taskName(task)} is not told to start`;
       }),
     fail,

@@ -225,8 +225,6 @@ const rollbacksSkipHeldVersions: Invariant = (swarm, fail) => {
     const release = releaseIn(service.spec?.task);
     const version = `${release} of ${service.id}`;
     if (service.updateStatus?.message.includes("skein.after")) held.add(version);
-    // A wait ends with the last slot that it concerns, as when a global service has no node left.
-    if (service.updateStatus?.state === COMPLETED) held.delete(version);
     if (service.updateStatus?.state !== ROLLBACK_STARTED || old?.updateStatus?.state === ROLLBACK_STARTED) return;
     const wasRolledOut = swarm.tasks
       .values()

@@ -216,7 +216,7 @@ export const rollbacks: Record<string, Scenario> = {
       { do: "rollback", service: "a" },
     ],
   },
-  "an update that has no slot left to hold back becomes the rollback target": {
+  "an update that has waited, and completes without a slot, does not become the rollback target": {
     seed: 990150393,
     stack: {
       a: {},

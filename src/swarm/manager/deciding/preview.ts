@@ -21,7 +21,7 @@ import { stays, needsSingleWriter } from "./records/pinned.ts";
 import { tasksToEvict } from "./orchestrator/enforcer.ts";
 import { canPrefetch, fetchesFirst, imageKeyOf } from "./plan/fetching/fetch-rules.ts";
 import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./plan/fetching/room.ts";
-import { type OrchestratorInputs } from "./plan/inputs.ts";
+import type { OrchestratorInputs } from "./plan/inputs.ts";
 import { storedInputs, slotVolumes } from "./data/slot-volumes.ts";
 import { jobSteps } from "./plan/jobs.ts";
 import { readSlot } from "./plan/slots/read-slot.ts";
@@ -40,6 +40,7 @@ import { schedulePass } from "./scheduler/pass.ts";
 import { book, type Placed } from "./scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isOnNode, isOver, slotOf, stateOf } from "../common/tasks.ts";
 import { allPins } from "./data/pins/records.ts";
+import { withSlotRecords } from "./migrations/slots.ts";
 
 /** A planned task and the task that it replaces. */
 interface PlannedTask {
@@ -63,7 +64,8 @@ const siteOf = (service: Service, view: Reader, nodes: NodeSet, placer: PinnedPl
   place: (tasks) => placer.placeAll(tasks, nodes.all(), clock.steady(), service),
 });
 
-export function previewService(service: Service, view: Reader, clock: Clock): Preview {
+export function previewService(service: Service, stored: Reader, clock: Clock): Preview {
+  const view = withSlotRecords(stored, clock.now());
   const rollback = service.updateStatus !== undefined;
   const config = rollback ? service.spec?.rollback : service.spec?.update;
   const startFirst = config?.order === UpdateConfig_UpdateOrder.START_FIRST && !needsSingleWriter(service);
@@ -107,7 +109,8 @@ const inputsOf = (service: Service, view: Reader, clock: Clock): OrchestratorInp
   isPreview: true,
 });
 
-export function previewNode(node: Node, view: Reader, clock: Clock): Preview {
+export function previewNode(node: Node, stored: Reader, clock: Clock): Preview {
+  const view = withSlotRecords(stored, clock.now());
   const after = withObject(view, "node", node);
   const own = view
     .tasksOfNode(node.id)
@@ -363,6 +366,7 @@ function withObject(view: Reader, itsKind: "node" | "service", changed: Node | S
     byName: (kind, name) => (kind === itsKind ? swap(view.byName(kind, name)) : view.byName(kind, name)),
     tasksOfService: (id) => view.tasksOfService(id),
     tasksOfNode: (id) => view.tasksOfNode(id),
+    slotsOfService: (id) => view.slotsOfService(id),
   };
 }
 

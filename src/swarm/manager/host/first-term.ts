@@ -37,7 +37,7 @@ export class FirstTerm {
     if (bootstrap && !this.#hasBegun && !store.view.get("cluster", clusterId)) {
       await createFirstObjects(store, transport.credentials, bootstrap, transport.advertisedAddr);
     }
-    await migrateBeforeTerm(store);
+    await migrateBeforeTerm(store, clock.now());
     if (forks.isPending) {
       await forgetOtherManagers(store, nodeId, clock.now());
       peers.follow(store.view);

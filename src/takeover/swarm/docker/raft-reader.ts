@@ -87,7 +87,7 @@ class Replay {
     const { membership, store, version } = fromBinary(SwarmSnapshotSchema, decryptEnvelope(envelope, this.#keys));
     if (version !== 0 || !metadata || store?.$unknown) throw new Error("unknown snapshot format");
     for (const member of membership?.members ?? []) this.members.set(member.raftId, member);
-    for (const kind of [...objectKinds.filter((own) => own !== "pin"), ...foreignKinds]) {
+    for (const kind of [...objectKinds.filter((own) => own !== "pin" && own !== "slot"), ...foreignKinds]) {
       for (const bytes of store?.[kind] ?? []) this.#apply(kind, bytes, false, place);
     }
     return metadata;

@@ -153,6 +153,7 @@ test("only a Skein engine is promoted; the last manager and the quorum stay", ()
     byName: () => undefined,
     tasksOfService: () => [],
     tasksOfNode: () => [],
+    slotsOfService: () => [],
   });
   const [a, b, c] = [node("a", MANAGER), node("b", MANAGER), node("c", MANAGER, MANAGER, false)];
   assert.throws(() => checkDemotable(a, view([a])), /last manager/);

@@ -81,7 +81,7 @@ export async function createWorld(
       create(NetworkSchema, { id: "ingress", spec: { annotations: { name: "ingress" }, ingress: true } }),
     );
   });
-  await migrateBeforeTerm(store);
+  await migrateBeforeTerm(store, clock.now());
   let loops = startControlLoops(store, CLUSTER, clock, nullLogger, fetchImage, checkStart);
   const statuses = new StatusWriter(store, "manager", clock, nullLogger);
   const logs = new LogBroker(
@@ -176,7 +176,7 @@ export async function createWorld(
         change(tx);
         for (const cluster of tx.all("cluster")) tx.update("cluster", { ...cluster, schemaVersion: 0 });
       });
-      await migrateBeforeTerm(store);
+      await migrateBeforeTerm(store, clock.now());
       world.elect();
     },
     close: () => {

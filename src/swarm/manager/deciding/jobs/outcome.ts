@@ -19,9 +19,10 @@ import { LIVE_JOB_TIMED_OUT, stopsVolumeUsers } from "../../../volumes/access.ts
 import { timestampMs } from "../../common/defaults.ts";
 import { getsNewTask } from "../records/eligibility.ts";
 import { neverRestarts, shouldRestart } from "../records/restarts.ts";
-import { isDesiredRunning, isGlobal, isOver, stateOf, byAge } from "../../common/tasks.ts";
+import { isDesiredRunning, isOver, stateOf, byAge } from "../../common/tasks.ts";
 import { allMoves, isUnderWay } from "../records/move.ts";
 import { asRun, hasNoReplicas, isOfCurrentRun, iterationOf, recordOf } from "./record.ts";
+import { tasksWithLast, placeKey } from "../records/slot.ts";
 
 const { NONE, ACTIVE, STOPPING, SUCCEEDED, FAILED, STOPPED } = JobRun_State;
 
@@ -37,14 +38,10 @@ export interface JobFacts {
 }
 
 export const jobFactsOf = ({ id }: Service, view: Reader): JobFacts => ({
-  tasks: view.tasksOfService(id),
+  tasks: tasksWithLast(id, view),
   nodes: view.all("node"),
   moves: allMoves(view),
 });
-
-/** Identifies a slot of a job. Job slots count from 0, which for other services means "no slot". */
-export const placeKey = ({ slot, nodeId }: JobPlace, service: Service): string =>
-  isGlobal(service) ? nodeId : String(slot);
 
 const isDone = (task: Task): boolean => isDesiredRunning(task) && stateOf(task) === TaskState.COMPLETE;
 const changedAt = (task: Task): number => Math.floor(timestampMs(task.status?.appliedAt ?? task.meta?.updatedAt));

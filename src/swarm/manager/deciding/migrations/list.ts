@@ -6,6 +6,7 @@ import { missingWriters } from "./databases.ts";
 import { missingSlotRecords } from "./slot-records.ts";
 import type { Migration } from "./types.ts";
 import { missingPinRecords } from "./volumes.ts";
+import { unstoredSlots } from "./slots.ts";
 
 export const migrations: readonly Migration[] = [
   {
@@ -25,5 +26,10 @@ export const migrations: readonly Migration[] = [
     description: "record the writers of databases in their pins, and drop the lists of admitted writers",
     writesEarly: true,
     remaining: missingWriters,
+  },
+  {
+    name: "slots",
+    description: "store each slot's last task and its turn in an update",
+    remaining: unstoredSlots,
   },
 ];

@@ -12,6 +12,7 @@ import type { Transaction } from "../../../store/transaction.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
 import { migrations } from "./list.ts";
 import type { Migration, MigrationWrite } from "./types.ts";
+import { staleSlots, inferredSlots } from "./slots.ts";
 
 const WRITES_PER_TRANSACTION = 500;
 
@@ -53,12 +54,14 @@ function stepper(store: ObjectStore, list: readonly Migration[]): () => Promise<
 }
 
 /** Call before the loops and the control API start. See `Migration.precedesLoops` and `writesEarly`. */
-export async function migrateBeforeTerm(store: ObjectStore): Promise<void> {
+export async function migrateBeforeTerm(store: ObjectStore, wall: number): Promise<void> {
   const next = () => (store.view.all("cluster").length > 0 ? migrations[storedSchemaVersion(store.view)] : undefined);
   const step = stepper(store, migrations);
   while (next()?.precedesLoops) await step();
   const waiting = next();
   if (waiting?.writesEarly) await store.batch([...waiting.remaining(store.view)], apply);
+  await store.batch([...staleSlots(store.view)], apply);
+  await store.batch([...inferredSlots(store.view, wall)], apply);
 }
 
 export function startMigrator(store: ObjectStore, clock: Clock, log: Logger, list = migrations): { close(): void } {

@@ -29,11 +29,11 @@ import { planService } from "../plan/service.ts";
 import { stop } from "../plan/slots/steps.ts";
 import { removalStops } from "../plan/slots/stops.ts";
 import { hasOutdatedPolicy } from "../plan/tasks/task.ts";
-import type { UpdateRun } from "../plan/updates/update-run.ts";
 import { isUpdatePaused, isUpdateUnderWay } from "../records/update-status.ts";
 import { rolloutOf } from "../records/rollout.ts";
 import { storeWithPins } from "../data/pins/in-place.ts";
 import { slotVolumes } from "../data/slot-volumes.ts";
+import { slotEnded } from "../records/slot.ts";
 
 const DEBOUNCE_MS = 1;
 
@@ -44,7 +44,6 @@ export class Orchestrator {
   readonly #log: Logger;
   readonly #loop: ReconcileLoop;
   readonly #stopWatching: () => void;
-  readonly #runs = new Map<string, UpdateRun>();
   /** The services whose tasks are being updated or moved. */
   readonly #followed = new Set<string>();
   /** The services whose trial begins with their next running task. */
@@ -98,7 +97,8 @@ export class Orchestrator {
     });
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
     for (const { id } of store.view.all("service")) this.#dirty.add(id);
-    for (const { serviceId } of store.view.all("task")) if (serviceId) this.#dirty.add(serviceId);
+    for (const { serviceId } of [...store.view.all("task"), ...store.view.all("slot")])
+      if (serviceId) this.#dirty.add(serviceId);
     this.#loop.mark();
   }
 
@@ -189,7 +189,6 @@ export class Orchestrator {
         service: id,
         error: messageOf(result.reason),
       });
-      this.#runs.delete(id);
       this.#remainders.delete(id);
       this.#wakeAt.set(id, now + 500);
     }
@@ -205,30 +204,21 @@ export class Orchestrator {
     const actions =
       rest && rest.service === service ? rest.actions : service ? this.#plan(service, now) : this.#planRemoval(id);
     if (!this.#fetching.has(id)) this.#forecaster.forget(id);
-    if (!actions.isEmpty) await this.#write(id, service, actions);
+    if (!actions.isEmpty) await this.#write(id, actions);
     // Send the requests after the write, because a node may get an image from other nodes only for a stored update.
     this.#fetches?.set(id, this.#fetching.get(id)?.requests ?? []);
   }
 
-  async #write(id: string, service: Service | undefined, actions: Actions): Promise<void> {
-    let left = new Actions();
-    await this.#store.update((tx) => {
-      left = actions.apply(tx, service, storeWithPins);
-    });
+  async #write(id: string, actions: Actions): Promise<void> {
+    const left = await this.#store.update((tx) => actions.apply(tx, storeWithPins));
     if (!left.isEmpty) this.#remainders.set(id, { service: this.#store.view.get("service", id), actions: left });
   }
 
   #planRemoval(id: string): Actions {
-    for (const byService of [
-      this.#runs,
-      this.#fetching,
-      this.#followed,
-      this.#awaitingTrial,
-      this.#wakeAt,
-      this.#since,
-    ])
+    for (const byService of [this.#fetching, this.#followed, this.#awaitingTrial, this.#wakeAt, this.#since])
       byService.delete(id);
-    const actions = new Actions();
+    const actions = new Actions(undefined, id);
+    for (const { key } of this.#store.view.slotsOfService(id)) actions.changeRecord(key, slotEnded);
     const wall = this.#clock.now();
     for (const decided of removalStops(this.#store.view.tasksOfService(id))) actions.add(stop(decided), wall);
     return actions;
@@ -277,17 +267,11 @@ export class Orchestrator {
       wake: (at) => this.#wakeAt.set(id, Math.min(at, this.#wakeAt.get(id) ?? at)),
     };
     const images = this.#fetchInputs(service, now);
-    const { actions, run, fetching, followsProgress, awaitsRunningTask } = planService(
-      this.#runs.get(id),
-      world,
-      images,
-    );
+    const { actions, fetching, followsProgress, awaitsRunningTask } = planService(world, images);
     if (awaitsRunningTask) this.#awaitingTrial.add(id);
     else this.#awaitingTrial.delete(id);
     if (fetching) this.#fetching.set(id, { ...fetching, version: service.specVersion?.index });
     else this.#fetching.delete(id);
-    if (run) this.#runs.set(id, run);
-    else this.#runs.delete(id);
     if (followsProgress) this.#followed.add(id);
     else this.#followed.delete(id);
     if (since.size > 0) this.#since.set(id, since);

@@ -13,7 +13,7 @@ import { TASK_HISTORY } from "../../common/defaults.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
 import { isOver, slotOf, stateOf, byAge } from "../../common/tasks.ts";
 import { taskVersionKey } from "../records/revision.ts";
-import { lastHolder } from "../plan/tasks/task.ts";
+import { lastHolder, changeSlot, placeKey, lastTaskForgotten } from "../records/slot.ts";
 import { isOfCurrentRun } from "../jobs/record.ts";
 
 const DEBOUNCE_MS = 100;
@@ -31,13 +31,13 @@ function isReapable(task: Task): boolean {
   return task.desiredState === TaskState.REMOVE && isInactive(task);
 }
 
-/** The tasks of one slot beyond the history limit, oldest first. Running tasks and the slot's last are never included. */
+/** The tasks of one slot beyond the history limit, oldest first. Running tasks are never included, nor is the slot's last, which shows its state. */
 function surplusHistory(slot: readonly Task[], limit: number): Task[] {
   if (limit < 0 || slot.length <= limit) return [];
   const sorted = slot.toSorted(byAge);
   const last = lastHolder(sorted);
   const past = sorted.filter((task) => task !== last && task.desiredState > TaskState.COMPLETE && isInactive(task));
-  // Retain the task before a waiting one: its exit status determines the restart delay of its replacement.
+  // The task before a waiting one shows why it waits.
   if (slot.some(isWaiting)) past.pop();
   return past.slice(0, slot.length - limit);
 }
@@ -127,6 +127,9 @@ export class Reaper {
       const updated = heir && withFailuresOf(task, heir, this.#clock.now());
       if (updated) tx.update("task", updated);
       tx.remove("task", id);
+      // Nothing is known of an orphaned task's end, so its slot starts afresh.
+      const service = stateOf(task) === TaskState.ORPHANED && tx.get("service", task.serviceId);
+      if (service) changeSlot(tx, service.id, placeKey(task, service), [lastTaskForgotten(task)]);
     });
   }
 }

@@ -18,6 +18,8 @@ import { datedBefore, hasOutdatedPolicy } from "./tasks/task.ts";
 import type { ServiceEdit } from "../records/update-status.ts";
 import { waitText } from "./slots/wait-texts.ts";
 import { storedRollout } from "../records/rollout.ts";
+import { type SlotChange, taskCreated, changeSlot, slotEnded, taskStopped, placeKey } from "../records/slot.ts";
+import { turnChanged } from "../records/turn.ts";
 
 /** Once a transaction has this many writes, the remaining slots are left for the next transaction. */
 const MAX_WRITES = 1000;
@@ -28,12 +30,20 @@ type TaskWrite = (tx: Transaction, service: Service | undefined) => void;
 /** Stores a changed service with its pins, because an automatic rollback may undo a rename, or bring a volume back. */
 type StoreService = (tx: Transaction, before: Service, after: Service) => void;
 
+interface SlotWrites {
+  readonly tasks: TaskWrite[];
+  readonly record: SlotChange[];
+}
+
 export class Actions {
+  readonly #serviceId: string;
+  /** The service as the plan saw it; undefined if it was removed. */
+  readonly #planned: Service | undefined;
   /**
    * The writes, grouped by slot. A slot's writes share a transaction, so that a new leader never finds a stopped task
    * without its replacement.
    */
-  readonly #writes = new Map<string, TaskWrite[]>();
+  readonly #writes = new Map<string, SlotWrites>();
   /** New values of `Task.waitReason`, by task id. */
   readonly #waitReasons = new Map<string, string>();
   /** A change to the service itself. */
@@ -42,8 +52,17 @@ export class Actions {
   #rollout: Rollout | undefined;
   readonly #joining: string[] = [];
 
-  setRollout(service: Service, rollout: Rollout): void {
-    const stored = storedRollout(service);
+  constructor(planned: Service | undefined, serviceId = planned?.id ?? "") {
+    this.#planned = planned;
+    this.#serviceId = serviceId;
+  }
+
+  changeRecord(key: string, change: SlotChange): void {
+    this.#writesOf(key).record.push(change);
+  }
+
+  setRollout(rollout: Rollout): void {
+    const stored = this.#planned && storedRollout(this.#planned);
     if (!stored || (stored !== rollout && !equals(RolloutSchema, stored, rollout))) this.#rollout = rollout;
   }
 
@@ -57,9 +76,11 @@ export class Actions {
     switch (step.do) {
       case "create":
         this.#write(task, (tx, service) => service && tx.create("task", task));
+        this.#record(task, taskCreated(task, step.exitedOn));
+        if (step.dueIn !== undefined) this.#record(task, turnChanged(step.dueIn, { wasDue: true }));
         break;
       case "add to history":
-        this.add({ do: "create", task }, wall);
+        this.#write(task, (tx, service) => service && tx.create("task", task));
         this.#edit(task, (stored) => datedBefore(step.before, stored));
         break;
       case "start":
@@ -71,6 +92,7 @@ export class Actions {
         if (step.isFinal) this.#edit(task, (stored) => ({ ...stored, noRetry: true }));
         if (step.note) this.#edit(task, (stored) => ({ ...stored, evictionReason: step.note ?? "" }));
         if (step.reason === "run ended") this.#write(task, (tx) => endIfUnassigned(tx, task.id, wall));
+        if (!step.isHandover) this.#recordStop(task, desiredStateAfter(step) === TaskState.REMOVE);
         break;
       case "begin move": {
         const move = task.move && isToMove(task) ? task.move : create(TaskMoveSchema);
@@ -102,16 +124,21 @@ export class Actions {
     );
   }
 
-  /** Writes as much as fits into one transaction and returns the rest. `planned` is the service as the plan saw it. */
-  apply(tx: Transaction, planned: Service | undefined, storeService?: StoreService): Actions {
+  /** Writes as much as fits into one transaction and returns the rest. */
+  apply(tx: Transaction, storeService?: StoreService): Actions {
+    const planned = this.#planned;
     if (planned) this.#writeRollout(tx, planned);
     const service = planned && tx.get("service", planned.id);
-    const left = new Actions();
+    const left = new Actions(service, this.#serviceId);
     let written = 0;
     for (const [slot, writes] of this.#writes) {
-      if (written >= MAX_WRITES) left.#writes.set(slot, writes);
-      else for (const write of writes) write(tx, service);
-      written += writes.length;
+      if (written >= MAX_WRITES) {
+        left.#writes.set(slot, writes);
+        continue;
+      }
+      for (const write of writes.tasks) write(tx, service);
+      changeSlot(tx, this.#serviceId, slot, service ? writes.record : [slotEnded]);
+      written += writes.tasks.length + Math.min(writes.record.length, 1);
     }
     // An update's status does not apply to a newer spec that a user has written meanwhile.
     if (this.service && service && service.spec === planned.spec) storeService?.(tx, service, this.service(service));
@@ -143,8 +170,23 @@ export class Actions {
   }
 
   #write(task: Task, write: TaskWrite): void {
-    const writes = this.#writes.get(slotOf(task));
-    if (writes) writes.push(write);
-    else this.#writes.set(slotOf(task), [write]);
+    this.#writesOf(this.#keyOf(task)).tasks.push(write);
+  }
+
+  #record(task: Task, change: SlotChange): void {
+    this.changeRecord(this.#keyOf(task), change);
+  }
+
+  /** A removed slot's stops recur in each plan until its tasks are deleted, and then change nothing. */
+  #recordStop(task: Task, isRemoved: boolean): void {
+    if (task.desiredState < TaskState.REMOVE) this.#record(task, taskStopped(task, isRemoved));
+  }
+
+  #keyOf(task: Task): string {
+    return this.#planned ? placeKey(task, this.#planned) : slotOf(task);
+  }
+
+  #writesOf(key: string): SlotWrites {
+    return this.#writes.getOrInsertComputed(key, () => ({ tasks: [], record: [] }));
   }
 }

@@ -9,6 +9,8 @@ import type { HasReported } from "../../common/report-times.ts";
 import { stateOf } from "../../common/tasks.ts";
 import { rolloutOf } from "../records/rollout.ts";
 import type { SlotVolumes } from "./slot-volumes.ts";
+import { memoize } from "../../../../base/collections/memo.ts";
+import { slotTasks } from "../records/slot.ts";
 
 /** A silent node is polled at this interval, because its next heartbeat does not trigger a new plan. */
 const REPORT_CHECK_MS = 500;
@@ -41,6 +43,9 @@ export interface OrchestratorInputs {
   /** Asks for another plan at this monotonic time. */
   readonly wake: (at: number) => void;
 }
+
+/** The tasks that a plan reads, by slot. */
+export const tasksOfSlots = memoize(({ service, view }: OrchestratorInputs) => slotTasks(service, view));
 
 export type TimeInputs = Pick<OrchestratorInputs, "now" | "wall" | "since" | "wake">;
 

@@ -7,11 +7,12 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { relabelled } from "../../../policy/specs.ts";
 import { isStateful } from "../../../volumes/storage.ts";
 import { TASK_HISTORY } from "../../common/defaults.ts";
-import { hasAttemptFailed, type JobPlace, placeKey, placesToFill, takesNewTasks } from "../jobs/outcome.ts";
+import { hasAttemptFailed, type JobPlace, placesToFill, takesNewTasks } from "../jobs/outcome.ts";
+import { placeKey } from "../records/slot.ts";
 import { asRun, hasNoReplicas, isOfCurrentRun, recordOf } from "../jobs/record.ts";
 import { isDesiredRunning, isGlobal, isOnNode, isOver, byAge } from "../../common/tasks.ts";
 import { mayStillRun } from "./moves/failover.ts";
-import { hasPassed, type OrchestratorInputs, stateSince } from "./inputs.ts";
+import { hasPassed, type OrchestratorInputs, stateSince, tasksOfSlots } from "./inputs.ts";
 import { nextTask, slotHistory } from "./tasks/next-task.ts";
 import { restartDelayMs, shouldRestart, withRestart } from "../records/restarts.ts";
 import { decideStart } from "./slots/starts.ts";
@@ -21,11 +22,13 @@ import { isOverdueLiveJob, jobStop, removalStops } from "./slots/stops.ts";
 export function jobSteps(inputs: OrchestratorInputs): SlotStep[] {
   const world = { ...inputs, service: asRun(inputs.service) };
   const { service, view } = world;
-  const slots = Map.groupBy(view.tasksOfService(service.id).toSorted(byAge), (task) => placeKey(task, service));
-  const steps: SlotStep[] = [];
+  const slots = tasksOfSlots(inputs);
+  const history = Map.groupBy(view.tasksOfService(service.id).toSorted(byAge), (task) => placeKey(task, service));
+  const steps: SlotStep[] = [...history.values()].flatMap((tasks) =>
+    removalStops(beyondHistory(tasks, world)).map(stop),
+  );
   const live: Task[] = [];
   for (const tasks of slots.values()) {
-    for (const decided of removalStops(beyondHistory(tasks, world))) steps.push(stop(decided));
     for (const task of tasks.filter(isDesiredRunning)) {
       const decided = jobStop(task, world);
       if (decided) steps.push(stop(decided));

@@ -19,11 +19,11 @@ import { isOnTrial } from "../records/rollout.ts";
 import { observeTrial } from "./rollouts/trial.ts";
 import type { SlotStep } from "./slots/steps.ts";
 import { nameOf } from "../../../status/names.ts";
+import { recordUpkeep } from "./slots/upkeep.ts";
+import { turnChanged } from "../records/turn.ts";
 
 export interface ServicePlan {
   readonly actions: Actions;
-  /** The update in progress, for the next plan. */
-  readonly run?: UpdateRun;
   readonly fetching?: FetchState | undefined;
   /** Whether the service must be planned again whenever one of its tasks changes its state. */
   readonly followsProgress: boolean;
@@ -31,24 +31,23 @@ export interface ServicePlan {
   readonly awaitsRunningTask?: boolean;
 }
 
-export function planService(
-  previous: UpdateRun | undefined,
-  world: OrchestratorInputs,
-  images?: FetchInputs,
-): ServicePlan {
+export function planService(world: OrchestratorInputs, images?: FetchInputs): ServicePlan {
   const { service, view, wall } = world;
-  const actions = new Actions();
+  const actions = new Actions(service);
   rememberLostNodes(world);
   const read = isJob(service) ? [] : readSlots(world);
   const { rollout, awaitsRunningTask } = observeTrial(read, world);
-  if (!isJob(service)) actions.setRollout(service, rollout);
-  const run = isJob(service) ? undefined : UpdateRun.of(previous, read, world);
+  const run = isJob(service) ? undefined : UpdateRun.of(read, world);
   const slots = run ? withBatchRetried(read, world, (task) => run.hadEnded(task)) : read;
 
   // A pause, a rollback or a change to a job's run affects every slot. Store it first, and act on it in the next plan.
   actions.service = isJob(service) ? judgeJob(world) : run?.observe(slots, world);
-  if (actions.service) return { actions, followsProgress: true };
+  if (actions.service) {
+    if (!isJob(service)) actions.setRollout({ ...rollout, update: undefined });
+    return { actions, followsProgress: true };
+  }
 
+  for (const [key, change] of recordUpkeep(world)) actions.changeRecord(key, change);
   const { steps, fetching } = isJob(service)
     ? { steps: jobSteps(world) }
     : stepsAfterFetching(slots, run, images, world);
@@ -67,7 +66,11 @@ export function planService(
   const keepsVersion = steps.some((step) => step.do === "create" && step.task.keptVersion);
   const status = run?.status(slots, keepsVersion, world);
   actions.service = status ? status.edit : renewedStartHold(slots, world);
-  if (run && !status?.isOver) return { actions, run, fetching, followsProgress: true };
+  if (!isJob(service)) actions.setRollout({ ...rollout, update: status?.isOver ? undefined : run?.progress });
+  if (run && !status?.isOver) {
+    for (const [key, change] of run.changes) actions.changeRecord(key, turnChanged(run.progress.id, change));
+    return { actions, fetching, followsProgress: true };
+  }
   const isReplaced = (slot: Slot) =>
     isOccupied(slot) &&
     (slot.cause !== undefined ||

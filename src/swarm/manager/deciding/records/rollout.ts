@@ -1,6 +1,17 @@
 /**
  * The stored record of a service's rollout (`Service.rollout`): how to read it, and what a deploy does to it.
  * docs/reference/rollouts.md has the rules. This module is pure.
+ *
+ *     event                                                 change
+ *     a deploy or a rollback changes what runs, or where    a new rollout, with `batch` and `started` unless `passed`
+ *     any deploy or rollback                                no `update`
+ *     a plan finds an outdated slot                         `update`
+ *     the update waits for `skein.after`                    `heldBack`, until a slot gets the spec
+ *     a working slot gets its turn during the trial         it joins `batch`
+ *     a new task starts, and runs                           its data joins `started`; `begun`
+ *     it outlasts the trial, or the update completes        `passed`; no `batch` and no `started`
+ *     the update pauses                                     `failed`
+ *     the update pauses or completes                        no `update`
  */
 import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
@@ -12,7 +23,7 @@ import type { Reader } from "../../../store/memory.ts";
 import { durationMs, UPDATE_MONITOR_MS } from "../../common/defaults.ts";
 import { isDesiredRunning, isJob } from "../../common/tasks.ts";
 import { isSameEndpointSpec, specVersionKey, taskVersionKey } from "./revision.ts";
-import { isRolledBack, isUpdateCompleted, isUpdatePaused } from "./update-status.ts";
+import { isRolledBack, isUpdateCompleted, isUpdatePaused, isUpdateWaiting } from "./update-status.ts";
 
 const MAX_TRIAL_MS = 60_000;
 
@@ -28,9 +39,9 @@ export const passed = (rollout: Rollout): Rollout => ({ ...rollout, passed: true
 
 /** The service's record, with what its update's status adds. */
 export function rolloutOf(service: Service): Rollout {
-  const { rollout } = service;
-  if (!rollout || isJob(service))
+  if (!service.rollout || isJob(service))
     return create(RolloutSchema, { specVersion: service.specVersion?.index, passed: true });
+  const rollout = isUpdateWaiting(service) ? { ...service.rollout, heldBack: true } : service.rollout;
   if (rollout.passed) return rollout;
   if (isUpdateCompleted(service)) return passed(rollout);
   return isUpdatePaused(service) && !rollout.failed ? { ...rollout, failed: true } : rollout;
@@ -63,8 +74,15 @@ function placementOf(spec: ServiceSpec | undefined) {
 /** Begins the rollout of `specVersion`. It inherits the batch and the started data from one that has not passed. */
 export function nextRollout(specVersion: bigint, last?: Rollout, firstVersion = specVersion): Rollout {
   if (!last || last.passed) return create(RolloutSchema, { specVersion, firstVersion });
-  return { ...last, specVersion, begun: false, failed: false };
+  return { ...continuedRollout(specVersion, last), begun: false, failed: false, heldBack: false };
 }
+
+/** Each spec has an update of its own, also if it continues the rollout. */
+export const continuedRollout = (specVersion: bigint, last: Rollout): Rollout => ({
+  ...last,
+  specVersion,
+  update: undefined,
+});
 
 /** The fields of the service that hold its rollout once `next` is deployed as `specVersion`. */
 export function rolloutAfterDeploy(service: Service, next: ServiceSpec, specVersion: bigint, view: Reader) {
@@ -74,7 +92,11 @@ export function rolloutAfterDeploy(service: Service, next: ServiceSpec, specVers
     continues && isOnTrial({ service, rollout: last }) && isUpdatePaused(service) && onlyScales(service, next, view);
   return {
     proofs: undefined,
-    rollout: isJob(service) ? undefined : continues ? { ...last, specVersion } : nextRollout(specVersion, last),
+    rollout: isJob(service)
+      ? undefined
+      : continues
+        ? continuedRollout(specVersion, last)
+        : nextRollout(specVersion, last),
     updateStatus: staysPaused ? service.updateStatus : undefined,
   };
 }

@@ -89,8 +89,7 @@ export const updateFailureOf = (task: Task): UpdateFailure =>
 /**
  * Adds the task that has caused an update's failure action. A rollback that fails keeps the record of its own cause.
  */
-export function withFailure(action: ServiceEdit, task: Task): ServiceEdit {
-  const failure = updateFailureOf(task);
+export function withFailure(action: ServiceEdit, failure: UpdateFailure): ServiceEdit {
   return (service) => {
     const edited = action(service);
     if (isRollingBack(service) || !edited.updateStatus) return edited;

@@ -2,13 +2,7 @@
 import type { Duplex } from "node:stream";
 import { create, equals } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import {
-  NetworkSchema,
-  type Node,
-  type Service,
-  ServiceSchema,
-  TaskMoveSchema,
-} from "#proto/docker/swarmkit/objects_pb.js";
+import { NetworkSchema, type Node, type Service, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   ClusterSpecSchema,
   type NetworkSpec,
@@ -68,6 +62,7 @@ import {
   wireguardDefaultObstacles,
   withDefaultEncryption,
 } from "../../deciding/overlay/default-encryption.ts";
+import { requestMove } from "../../deciding/plan/requests.ts";
 import { previewNode, previewService } from "../../deciding/preview.ts";
 import { possibleReplacements } from "../../deciding/plan/fetching/fetch-rules.ts";
 import { planRebalance } from "../../deciding/scheduler/rebalance.ts";
@@ -254,10 +249,9 @@ export function createControl(options: ControlOptions): ControlApi {
     rebalance: async () => {
       // The progress shows the latest rebalance, so this one must be later even if an earlier leader's clock was ahead.
       const requestedAt = timestampFromMs(Math.max(options.clock.now(), lastRebalanceAt(store.view.all("task")) + 1));
-      await store.batch(planRebalance(store.view).moves, (tx, { task: { id }, to }) => {
-        const task = tx.get("task", id);
-        if (task) tx.update("task", { ...task, move: create(TaskMoveSchema, { to, requestedAt }) });
-      });
+      await store.batch(planRebalance(store.view).moves, (tx, { task, to }) =>
+        requestMove(tx, task.id, to, requestedAt),
+      );
     },
     previewRebalance: () => planRebalance(store.view),
 
@@ -273,7 +267,7 @@ export function createControl(options: ControlOptions): ControlApi {
     onChange: (listener) =>
       store.onCommit((changes) => {
         for (const { action, kind, object, old } of changes)
-          if (!isInternalSecret(object)) listener({ action, kind, object, ...(old ? { old } : {}) });
+          if (kind !== "slot" && !isInternalSecret(object)) listener({ action, kind, object, ...(old ? { old } : {}) });
       }),
   };
 }

@@ -20,7 +20,7 @@ import { evict } from "../../deciding/data/evict.ts";
 import { storedInputs } from "../../deciding/data/slot-volumes.ts";
 import { STOPPED_ON_REQUEST } from "../../deciding/plan/slots/stops.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../../common/tasks.ts";
-import { startFinishedSlots } from "../../deciding/plan/requests.ts";
+import { setStopTimeout, startFinishedSlots } from "../../deciding/plan/requests.ts";
 
 function stoppableService(view: Reader, id: string): Service {
   const service = view.get("service", id);
@@ -51,10 +51,7 @@ export function serviceStopApi(
   const assignedTasks = (id: string) => store.view.tasksOfService(id).filter(isOnNode);
   const setTimeouts = async (id: string, stopTimeoutSeconds: number | undefined) => {
     if (stopTimeoutSeconds === undefined) return;
-    await store.batch(assignedTasks(id), (tx, { id: taskId }) => {
-      const task = tx.get("task", taskId);
-      if (task) tx.update("task", { ...task, stopTimeoutSeconds });
-    });
+    await store.batch(assignedTasks(id), (tx, task) => setStopTimeout(tx, task.id, stopTimeoutSeconds));
   };
   return {
     async stopService(id, timeoutSeconds) {

@@ -16,10 +16,11 @@ import { groupVolumes } from "./groups.ts";
 import { modelTask, pinnedBy, stays, staysByDefault, staysByRequest } from "../../records/pinned.ts";
 import { boundBy, excludesNode, pinnedSources, placeOfPin, renamedPins, storedPins, withPins } from "./pins.ts";
 import { writePins } from "./records.ts";
+import { tasksWithLast } from "../../records/slot.ts";
 
 /** Pins each of the service's slots where it serves. A slot that has never run is pinned where it is starting. */
 export function withSlotsPinned(pins: readonly VolumePin[], service: Service, view: Reader): readonly VolumePin[] {
-  const tasks = view.tasksOfService(service.id).filter(({ desiredState }) => desiredState < TaskState.REMOVE);
+  const tasks = tasksWithLast(service.id, view).filter(({ desiredState }) => desiredState < TaskState.REMOVE);
   const slots = Map.groupBy(tasks, ({ slot }) => slot);
   const precedes = !isJob(service) && slots.keys().some((slot) => slot > slots.size);
   const spreads =

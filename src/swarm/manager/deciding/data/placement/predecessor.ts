@@ -1,4 +1,4 @@
-import { type Predecessor, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Predecessor, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";

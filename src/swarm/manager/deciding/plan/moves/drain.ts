@@ -21,6 +21,7 @@ import {
 import { neverRestarts } from "../../records/restarts.ts";
 import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
 import { labelValue } from "../../../../../base/labels/values.ts";
+import { slotTasks, isFinishedTask } from "../../records/slot.ts";
 
 /** How often a wait that depends on other services is checked. */
 export const RECHECK_MS = 400;
@@ -40,7 +41,7 @@ export function isRefusalFinal(key: string, world: OrchestratorInputs): boolean 
 }
 
 interface DrainState {
-  /** The ids of the node's tasks that will move, or whose replacements are starting for the first time. */
+  /** The ids of the node's tasks that will move, and of their replacements that are starting for the first time. */
   readonly moving: ReadonlySet<string>;
   /** Whether a task cannot move because the scheduler has no node for its service. */
   readonly hasRefusal: boolean;
@@ -68,10 +69,15 @@ function isFailing(tasks: readonly Task[], world: OrchestratorInputs, nodeId: st
   );
 }
 
+/** Whether the task is the first replacement of one that has left the node, and does not run yet. */
+const isStartingAfter = (task: Task, world: OrchestratorInputs, nodeId: string): boolean =>
+  leftInDrain(task, world, nodeId) && !task.origin?.failure && !isUp(task);
+
 /** The state of one service's replicas on a drained node. */
 const drainState = memoizeLast((world: OrchestratorInputs, nodeId: string, serviceId: string): DrainState => {
   const state = { moving: new Set<string>(), hasRefusal: false };
-  const tasks = world.view.tasksOfService(serviceId).filter((task) => task.slot > 0n && !task.jobIteration);
+  const service = world.view.get("service", serviceId);
+  const tasks = service?.spec?.mode.case === "replicated" ? [...slotTasks(service, world.view).values()].flat() : [];
   // Do not wait for failing replacements: they may need the stranded service, which returns only after the drain.
   if (isFailing(tasks, world, nodeId) && hasStrandedService(world, nodeId)) return state;
   const desired = tasks.filter(isDesiredRunning);
@@ -79,11 +85,12 @@ const drainState = memoizeLast((world: OrchestratorInputs, nodeId: string, servi
   const placed = new Map(
     desired.filter((task) => isOnNode(task) && task.nodeId !== nodeId).map((task) => [task.slot, task]),
   );
+  for (const next of placed.values()) if (isStartingAfter(next, world, nodeId)) state.moving.add(next.id);
   for (const task of tasks.filter((task) => task.nodeId === nodeId)) {
     const placedTask = placed.get(task.slot);
     // Only a newer task in the slot is this task's replacement. An older one is its predecessor.
     const next = placedTask && createdAt(placedTask) > createdAt(task) ? placedTask : undefined;
-    const isStarting = next && leftInDrain(next, world, nodeId) && !next.origin?.failure && !isUp(next);
+    const isStarting = next && isStartingAfter(next, world, nodeId);
     const isQueued = isOnNode(task) && isDesiredRunning(task) && !neverRestarts(task);
     if (isStarting || (next && isOnNode(task)) || (isQueued && !isFull)) state.moving.add(task.id);
     else if (isQueued) state.hasRefusal = true;
@@ -91,10 +98,18 @@ const drainState = memoizeLast((world: OrchestratorInputs, nodeId: string, servi
   return state;
 });
 
+/** The services with a task on the node come first, which usually spares the search for those that have left it. */
+function* servicesLeaving({ view }: OrchestratorInputs, nodeId: string): Iterable<string> {
+  const present = new Set(view.tasksOfNode(nodeId).flatMap((task) => (isFinishedTask(task) ? [] : task.serviceId)));
+  yield* present;
+  const moved = view.all("task").filter((task) => task.origin?.nodeId === nodeId && isOnNode(task) && !isUp(task));
+  yield* new Set(moved.map(({ serviceId }) => serviceId)).difference(present);
+}
+
 /** Whether every task that can leave the node has done so. */
 const haveOthersLeft = memoizeLast((world: OrchestratorInputs, nodeId: string): boolean => {
   let hasRefusal = false;
-  for (const serviceId of new Set(world.view.tasksOfNode(nodeId).map((task) => task.serviceId))) {
+  for (const serviceId of servicesLeaving(world, nodeId)) {
     const state = drainState(world, nodeId, serviceId);
     if (state.moving.size > 0) return false;
     hasRefusal ||= state.hasRefusal;

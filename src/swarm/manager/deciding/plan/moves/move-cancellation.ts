@@ -8,7 +8,7 @@ import { memoize } from "../../../../../base/collections/memo.ts";
 import { durationMs, timestampMs } from "../../../common/defaults.ts";
 import { exitReason, hasBegunMove, isDrained, isOnNode, isRefused, isToMove } from "../../../common/tasks.ts";
 import { isRefusalFinal, RECHECK_MS } from "./drain.ts";
-import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
+import { hasPassed, type OrchestratorInputs, tasksOfSlots } from "../inputs.ts";
 import type { SlotUpdate } from "../slots/slot.ts";
 import { movesStartFirst } from "../../records/slot.ts";
 
@@ -46,9 +46,9 @@ export function reasonToCancelMove(
 }
 
 /** A service's rebalance ends at its first failure. Returns the failures by the time of the request. */
-const rebalanceFailures = memoize(({ service, view }: OrchestratorInputs): Map<number, string> => {
+const rebalanceFailures = memoize((world: OrchestratorInputs): Map<number, string> => {
   const failures = new Map<number, string>();
-  for (const task of view.tasksOfService(service.id)) {
+  for (const task of [...tasksOfSlots(world).values()].flat()) {
     if (!task.origin?.requestedAt) continue;
     const failure = exitReason(task) || task.origin.failure;
     if (failure) failures.set(timestampMs(task.origin.requestedAt), failure);
@@ -57,9 +57,9 @@ const rebalanceFailures = memoize(({ service, view }: OrchestratorInputs): Map<n
 });
 
 const hasStalled = memoize((world: OrchestratorInputs): boolean => {
-  const { service, view } = world;
-  const stamps = view
-    .tasksOfService(service.id)
+  const { service } = world;
+  const stamps = [...tasksOfSlots(world).values()]
+    .flat()
     .flatMap(({ move, origin }) => [move?.to ? move : [], origin?.requestedAt ? origin : []].flat())
     .map(({ begunAt, requestedAt }) => timestampMs(begunAt ?? requestedAt));
   const latest = maxOf(stamps, 0);

@@ -14,7 +14,7 @@ import { isDesiredRunning } from "../../../common/tasks.ts";
 import { isOfVersion } from "../tasks/task.ts";
 import { awaitsPrerequisites } from "../updates/prerequisites.ts";
 import { withCarriedSettings } from "./carried-settings.ts";
-import { continuesRollout, hasTrials, nextRollout, rolloutOf } from "../../records/rollout.ts";
+import { continuesRollout, hasTrials, nextRollout, rolloutOf, continuedRollout } from "../../records/rollout.ts";
 import type { SlotVolumes } from "../slot-volumes.ts";
 
 const MAX_NAMED_SOURCES = 5;
@@ -52,7 +52,7 @@ export function rollbackTargetAfter(
 function isHeldBack(service: Service, volumes: SlotVolumes, view: Reader): boolean {
   const tasks = view.tasksOfService(service.id).filter(isDesiredRunning);
   const awaitsData = tasks.some((task) => volumes.dataWait(task)) && !tasks.some((task) => isOfVersion(service, task));
-  return awaitsData || awaitsPrerequisites(service, view);
+  return awaitsData || rolloutOf(service).heldBack || awaitsPrerequisites(service, view);
 }
 
 /** The service with its target as the spec. */
@@ -71,7 +71,7 @@ export function rolledBack(service: Service, message: string, wall: number): Ser
     previousSpecVersion: undefined,
     skipped: undefined,
     proofs: undefined,
-    rollout: staysPassed ? { ...last, specVersion } : nextRollout(specVersion, last, left + 1n),
+    rollout: staysPassed ? continuedRollout(specVersion, last) : nextRollout(specVersion, last, left + 1n),
     updateStatus: create(UpdateStatusSchema, { state, message, startedAt: timestampFromMs(wall) }),
   };
 }

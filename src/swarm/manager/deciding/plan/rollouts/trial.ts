@@ -21,7 +21,9 @@ const tasksIn = (slot: Slot): readonly Task[] =>
   slot.phase === "removed" ? [] : slot.phase === "finished" ? [slot.last] : slot.tasks.filter(isDesiredRunning);
 
 export function observeTrial(slots: readonly Slot[], world: OrchestratorInputs): TrialProgress {
-  const { service, rollout } = world;
+  const { service } = world;
+  const hasSpec = ({ tasks }: Slot) => tasks.some((task) => !isOutdated(task, world));
+  const rollout = world.rollout.heldBack && slots.some(hasSpec) ? { ...world.rollout, heldBack: false } : world.rollout;
   if (rollout.passed) return { rollout, awaitsRunningTask: false };
 
   const isEverywhere = !slots.some((slot) => tasksIn(slot).some((task) => isOutdated(task, world)));
@@ -44,7 +46,8 @@ export function observeTrial(slots: readonly Slot[], world: OrchestratorInputs):
     return { rollout: passed({ ...rollout, begun }), awaitsRunningTask: false };
   }
 
-  const started = startsOf(slots.flatMap((slot) => slot.tasks).filter(isSinceFirst), service);
+  // The report that finishes a task may be the first to say that it had started.
+  const started = startsOf(world.view.tasksOfService(service.id).filter(isSinceFirst), service);
   const staying = new Set(slots.filter((slot) => isInBatch(slot, world)).map(({ key }) => key));
   const batch = rollout.batch.filter((key) => staying.has(key));
   return {

@@ -236,7 +236,7 @@ function canBeginUpdate(slot: OccupiedSlot, world: OrchestratorInputs): boolean 
 
 /** Whether a move has created a task in this slot that is not running yet. */
 const isInMove = ({ tasks, current, successor = current }: OccupiedSlot): boolean =>
-  stateOf(successor) < TaskState.RUNNING && tasks.some(({ move }) => move?.begunAt);
+  stateOf(successor) < TaskState.RUNNING && tasks.some(({ move, origin }) => move?.begunAt || origin);
 
 /** The slots that are waiting to move. Drains come before rebalances, because they have a deadline. */
 function moveQueue(moves: readonly OccupiedSlot[], world: OrchestratorInputs): OccupiedSlot[] {

@@ -1,5 +1,5 @@
 /**
- * Derives the state of a slot (see `slot.ts`) from its stored tasks: which task is current, which one is replacing it
+ * Reads the state of a slot (see `slot.ts`): which task is current, which one is replacing it
  * and why, and what they wait for. This module is pure.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -14,7 +14,8 @@ import { reasonToCancelMove } from "../moves/move-cancellation.ts";
 import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskStop, TaskWait, VacantSlot } from "./slot.ts";
 import { decideStart } from "./starts.ts";
 import { nodeReturnedStop, type OwnStop, ownStop, surplusStops } from "./stops.ts";
-import { isOfVersion, lastHolder } from "../tasks/task.ts";
+import { isOfVersion } from "../tasks/task.ts";
+import { lastHolder } from "../../records/slot.ts";
 import { isRollingBack, isUpdatePaused } from "../../records/update-status.ts";
 import { isOneOff } from "../../../../specs/one-off.ts";
 

@@ -5,7 +5,7 @@ import { stateOf } from "../../../common/tasks.ts";
 import { isOutdated, isUp } from "./causes.ts";
 import { getsNewTask } from "../../records/eligibility.ts";
 import { isInBatch, isWorking } from "../rollouts/batch.ts";
-import type { OrchestratorInputs } from "../inputs.ts";
+import { type OrchestratorInputs, tasksOfSlots } from "../inputs.ts";
 import { slotHistory } from "../tasks/next-task.ts";
 import { readSlot } from "./read-slot.ts";
 import { isOccupied, type Slot, type SlotHistory, type TaskStop } from "./slot.ts";
@@ -13,6 +13,7 @@ import { removalStops } from "./stops.ts";
 import { tasksBySlot } from "../tasks/task.ts";
 import { isUpdatePaused } from "../../records/update-status.ts";
 import { isInCrashLoop } from "../tasks/crashes.ts";
+import { tasksWithLast } from "../../records/slot.ts";
 
 /**
  * All slots of a service that is not a job. Those that it lacks are `empty`, and those that it does not need `removed`.
@@ -23,7 +24,7 @@ export function readSlots(world: OrchestratorInputs): Slot[] {
   const placeOf = (key: string) =>
     mode?.case === "global" ? { slot: 0n, nodeId: key } : { slot: BigInt(key), nodeId: "" };
   const slots = new Map<string, Slot>();
-  for (const [key, tasks] of tasksBySlot(view.tasksOfService(service.id))) {
+  for (const [key, tasks] of tasksOfSlots(world)) {
     slots.set(key, readSlot(slotHistory(placeOf(key), tasks), world));
   }
 
@@ -38,7 +39,10 @@ export function readSlots(world: OrchestratorInputs): Slot[] {
     for (let number = 1; filled.length + toFill.size < replicas; number++) {
       if (isEmpty(String(number))) toFill.add(String(number));
     }
-    for (const slot of surplus(filled, replicas, world)) slots.set(slot.key, removed(slot, removalStops(slot.tasks)));
+    // A removed slot's finished tasks go with it.
+    const history = filled.length > replicas ? tasksBySlot(tasksWithLast(service.id, view)) : undefined;
+    for (const slot of surplus(filled, replicas, world))
+      slots.set(slot.key, removed(slot, removalStops(history?.get(slot.key) ?? [])));
   } else {
     for (const node of view.all("node")) if (isEmpty(node.id) && getsNewTask(node, service)) toFill.add(node.id);
   }

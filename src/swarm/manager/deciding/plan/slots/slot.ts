@@ -1,8 +1,7 @@
 /**
  * The types of the model in docs/internals/slots.md. A slot is one replica's place in a service. It has a current task,
  * and during some replacements a successor. A cause is the reason for a replacement, and a turn is the permission to
- * begin it within the service's parallelism. Slots are not stored: `read-slot.ts` derives them from the tasks in each
- * plan.
+ * begin it within the service's parallelism. `read-slot.ts` reads each from its record and its unfinished tasks.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 
@@ -42,6 +41,8 @@ export interface TaskStop {
   readonly isCancelled?: boolean;
   /** Whether that successor has exited and is not restarted. It remains the reason why the slot gets no other. */
   readonly isFinal?: boolean;
+  /** Whether its successor takes over. */
+  readonly isHandover?: boolean;
 }
 
 export type WaitReason =
@@ -77,7 +78,7 @@ export interface SlotHistory {
   readonly key: string;
   /** The fields of a new task that put it into this slot. */
   readonly place: Pick<Task, "slot" | "nodeId">;
-  /** Oldest first. */
+  /** Its unfinished tasks, and the last one of its record, oldest first. */
   readonly tasks: readonly Task[];
 }
 

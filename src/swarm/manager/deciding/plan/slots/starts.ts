@@ -21,6 +21,8 @@ import { mayBeKeptTooLate } from "../rollouts/earlier-version.ts";
 import { hasExitedByItself, restartDelayMs } from "../../records/restarts.ts";
 import { isOutdated } from "./causes.ts";
 import type { WaitReason } from "./slot.ts";
+import { slotRecordOf, placeKey } from "../../records/slot.ts";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 
 /** A task that has waited this long for its predecessor reports the reason. The default grace period is shorter. */
 const EXPLAIN_WAIT_MS = 15_000;
@@ -38,17 +40,16 @@ export interface StartDecision {
  * first.
  */
 export function decideStart(task: Task, stopped: readonly Task[], world: OrchestratorInputs): StartDecision {
-  const predecessors = stopped.filter((other) => byAge(other, task) < 0);
   const since = world.since(task.id, createdAt(task));
-  const predecessor = predecessors.find((other) => isAwaited(other, world));
+  const predecessor = stopped.find((other) => byAge(other, task) < 0 && isAwaited(other, world));
   if (predecessor) {
     const isShown = task.waitReason !== "" || hasPassed(since + EXPLAIN_WAIT_MS, world);
     return { mayStart: false, ...(isShown && { reason: { for: "predecessor", predecessor } }) };
   }
   // The scheduler may yet choose the node on which a new process has started, and that node would start the task at once.
   if (mayBeKeptTooLate(task, world)) return { mayStart: false };
-  const last = predecessors.at(-1);
-  const delayMs = last && isRestartOf(last, task, world) ? restartDelayMs(world.service) : 0;
+  const exitedOn = slotRecordOf(task.serviceId, placeKey(task, world.service), world.view)?.restarts[task.id];
+  const delayMs = exitedOn && !isInvalid(world.node(exitedOn)) ? restartDelayMs(world.service) : 0;
   return { mayStart: hasPassed(since + delayMs, world) };
 }
 
@@ -71,8 +72,8 @@ export const isFirstOfMove = ({ origin }: Task): boolean => origin !== undefined
  * Whether `task` is a restart after `last` exited, so that the restart delay applies. Updates, failovers and moves are
  * not.
  */
-function isRestartOf(last: Task, task: Task, world: OrchestratorInputs): boolean {
-  if (!hasExitedByItself(last) || isInvalid(world.node(last.nodeId))) return false;
+export function isRestartOf(last: Task, task: Task, world: OrchestratorInputs): boolean {
+  if (task.desiredState !== TaskState.READY || !hasExitedByItself(last)) return false;
   const awaitedItsTurn = isToMove(last) && !hasBegunMove(last);
   if (isFirstOfMove(task) && !awaitedItsTurn) return false;
   return last.specVersion?.index === task.specVersion?.index || !isOutdated(last, world);

@@ -7,7 +7,7 @@
  *     stop-first move:                  create (READY) ──> successor prepared ──> stop ──> predecessor gone ──> start
  *
  * A task is created as RUNNING only if it may run beside its predecessors. Any other waits in READY for `starts.ts`, so
- * that a slot has one writer. The steps follow from the stored tasks, so a new leader can continue after any of them.
+ * that a slot has one writer. The steps follow from the store, so a new leader can continue after any of them.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -32,13 +32,19 @@ import {
 } from "./slot.ts";
 import { handoverStop, turnStops } from "./stops.ts";
 import { isKeptForTrial } from "../rollouts/earlier-version.ts";
-import { lastHolder } from "../tasks/task.ts";
+import { lastHolder } from "../../records/slot.ts";
+import { isRestartOf } from "./starts.ts";
 
 const { READY, RUNNING } = TaskState;
 
 /** The steps that change the store. */
 export type StoreStep =
-  | { readonly do: "create" | "start" | "begin move"; readonly task: Task }
+  /**
+   * `exitedOn` is the node of the task that this one restarts. `dueIn` is the update under way, if the task replaces an
+   * outdated one outside a turn.
+   */
+  | { readonly do: "create"; readonly task: Task; readonly exitedOn?: string; readonly dueIn?: bigint }
+  | { readonly do: "start" | "begin move"; readonly task: Task }
   | { readonly do: "add to history"; readonly task: Task; readonly before: Task }
   | { readonly do: "cancel move"; readonly task: Task; readonly reason: string }
   | ({ readonly do: "stop" } & TaskStop)
@@ -54,6 +60,18 @@ export type SlotStep =
 export const stop = (decided: TaskStop): StoreStep => ({ do: "stop", ...decided });
 const wait = (task: Task, reason: WaitReason): StoreStep => ({ do: "wait", task, reason });
 
+export function creation(task: Task, replaced: Task | undefined, world: OrchestratorInputs, isTurn = false): StoreStep {
+  if (!replaced) return { do: "create", task };
+  const { update } = world.rollout;
+  const wasDue = update && !isTurn && replaced.desiredState !== TaskState.REMOVE && isOutdated(replaced, world);
+  return {
+    do: "create",
+    task,
+    ...(isRestartOf(replaced, task, world) && { exitedOn: replaced.nodeId }),
+    ...(wasDue && { dueIn: update.id }),
+  };
+}
+
 /**
  * The steps that are due in a slot. `admission` is undefined if the slot has not requested a turn. If a task has
  * several wait steps, users see the first.
@@ -68,7 +86,8 @@ function vacantSteps(slot: VacantSlot, admission: Admission | undefined, world: 
     case "empty": {
       // Scaled down and up again: the earlier task may still write a volume that other nodes mount too.
       const hasWriter = slot.tasks.some((task) => isOnNode(task) && isStateful(task));
-      return [{ do: "create", task: nextTask(slot, lastHolder(slot.tasks), hasWriter ? READY : RUNNING, world) }];
+      const last = lastHolder(slot.tasks);
+      return [creation(nextTask(slot, last, hasWriter ? READY : RUNNING, world), last, world)];
     }
     case "interrupted":
       if (slot.update === "due") return createForUpdate(slot, slot.last, world);
@@ -120,14 +139,14 @@ function continueFailover(slot: OccupiedSlot, world: OrchestratorInputs): SlotSt
   const last = lastHolder(slot.tasks) ?? current;
   if (successor || (!retry && last.failoverOf === current.id && hasExitedForGood(last))) return [];
   const task = { ...nextTask(slot, retry?.task ?? current, READY, world), failoverOf: current.id };
-  return retry ? replaceEnded(retry.task, retry.reason, task, world) : [{ do: "create", task }];
+  return retry ? replaceEnded(retry.task, retry.reason, task, world) : [creation(task, current, world)];
 }
 
 /** A restart that keeps its version for the trial uses no attempt, so that one is left for the service's spec. */
 function replaceEnded(ended: Task, reason: StopReason, task: Task, world: OrchestratorInputs): SlotStep[] {
   const isAttempt = reason === "restart" && hasExitedByItself(ended) && sharesAttempts(ended, task);
   if (isAttempt && task.restarts && !isKeptForTrial(task, world)) task.restarts = withRestart(task.restarts, ended);
-  return [{ do: "create", task }];
+  return [creation(task, ended, world)];
 }
 
 /** Begins the slot's update. An existing successor is reused if it already has the right version. */
@@ -142,20 +161,14 @@ function beginUpdate(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] 
 function createForUpdate(slot: Slot, replaced: Task, world: OrchestratorInputs): SlotStep[] {
   const startsFirst = updatesStartFirst(world.service) && !slot.tasks.some((task) => isLeavingWriter(task, world));
   const task = updatedTask(slot, replaced, startsFirst ? RUNNING : READY, world);
-  return [
-    { do: "create", task },
-    { do: "monitor", task },
-  ];
+  return [creation(task, replaced, world, true), { do: "monitor", task }];
 }
 
 function beginMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
   const { current, cause } = slot;
   const task = nextTask(slot, current, handoverOf(cause, current, world.service).isStopFirst ? READY : RUNNING, world);
   if (current.move && isToMove(current)) task.preferredNodeId = current.move.to;
-  return [
-    { do: "create", task },
-    { do: "begin move", task: current },
-  ];
+  return [creation(task, current, world), { do: "begin move", task: current }];
 }
 
 /** A move keeps its turn until the handover, also if its successor is lost. */

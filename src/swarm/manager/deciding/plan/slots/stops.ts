@@ -112,7 +112,7 @@ export function handoverStop(slot: OccupiedSlot, world: OrchestratorInputs): Tas
   const { current, successor, cause } = slot;
   if (!successor || !hasReached(successor, handoverOf(cause, current, world.service).state, world)) return undefined;
   if (overlapsInTrial(slot, world)) return undefined;
-  return { task: current, reason: cause ?? "superseded" };
+  return { task: current, reason: cause ?? "superseded", isHandover: true };
 }
 
 /** When an update's turn comes, the outdated tasks stop. With start-first, one of them serves until the handover. */

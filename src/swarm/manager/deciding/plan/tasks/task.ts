@@ -59,7 +59,7 @@ export function newTask(
   const spec = service.spec;
   const logDriver = spec?.task?.logDriver ?? cluster?.spec?.taskDefaults?.logDriver;
   const endpointSpec = spec?.endpoint;
-  // The next leader recognizes an update's tasks by their age, and the one that began it may have had a faster clock.
+  // A rollback's tasks are recognized by their age, and the leader that began it may have had a faster clock.
   const earliest = isUpdateUnderWay(service) ? Math.max(wall, timestampMs(service.updateStatus?.startedAt)) : wall;
   return create(TaskSchema, {
     id: swarmId(),
@@ -170,8 +170,8 @@ export const isOfVersion = (service: Service, task: Task): boolean =>
   task.specVersion?.index === service.specVersion?.index;
 
 /**
- * Backdates `task` to just before `other`. A slot's newest task determines its restarts and its data location, so a
- * task that is only a history entry must not be the newest.
+ * Backdates `task` to just before `other`. Clients take a slot's newest task for its state, so a task that is
+ * only a history entry must not be the newest.
  */
 export function datedBefore(other: Task, task: Task): Task {
   return { ...task, meta: task.meta && { ...task.meta, createdAt: timestampFromMs(Math.floor(createdAt(other)) - 1) } };
@@ -183,13 +183,6 @@ export function tasksBySlot(tasks: readonly Task[]): Map<string, Task[]> {
   for (const slot of slots.values()) if (slot.length > 1) slot.sort(byAge);
   return slots;
 }
-
-/**
- * The newest task that has held the slot, was about to, or was its successor and is not restarted. It is the slot's
- * state, so it is never deleted as history.
- */
-export const lastHolder = (oldestFirst: readonly Task[]): Task | undefined =>
-  oldestFirst.findLast((task) => !task.neverHeldSlot || task.noRetry);
 
 /** The newest of a slot's tasks that was started on a node. */
 export const lastStarted = (slot: readonly Task[]): Task | undefined => slot.filter(hasStarted).sort(byAge).at(-1);

@@ -19,11 +19,12 @@ import {
 } from "../../../common/tasks.ts";
 import { type OrchestratorInputs, stateSince } from "../inputs.ts";
 import { completionWindowMs } from "../tasks/one-shot.ts";
-import { isDirty, tasksBySlot } from "../tasks/task.ts";
+import { isDirty } from "../tasks/task.ts";
 import { isUpdateWaiting } from "../../records/update-status.ts";
 import { isOfCurrentRun, isRunActive, recordOf } from "../../jobs/record.ts";
 import { nameOf } from "../../../../status/names.ts";
 import { storedRollout } from "../../records/rollout.ts";
+import { slotTasks, tasksWithLast } from "../../records/slot.ts";
 
 /**
  * `docker stack deploy` sends a stack's services one by one in random order, and does not say when it is done. Until
@@ -44,7 +45,7 @@ function takesTasks(nodeId: string, view: Reader): boolean {
 
 /** The task that stands for each slot: the one that runs, else the one that should, else the last one if it exited. */
 function currentTasks(service: Service, view: Reader): Task[] {
-  return [...tasksBySlot(view.tasksOfService(service.id)).values()].flatMap((slot) => {
+  return [...slotTasks(service, view).values()].flatMap((slot) => {
     const desired = slot.filter(isDesiredRunning);
     const task = desired.find((candidate) => stateOf(candidate) === TaskState.RUNNING) ?? desired.at(-1) ?? slot.at(-1);
     if (!task || task.desiredState >= TaskState.REMOVE) return [];
@@ -87,9 +88,9 @@ function jobProblem({ spec, jobStatus }: Service, tasks: readonly Task[], view: 
  * Why a job with a recorded run, such as a scheduled one, is not ready. No deploy starts it, so the text says how to.
  */
 function recordedRunProblem(service: Service, run: JobRun, view: Reader): string | undefined {
-  const isCurrent = view
-    .tasksOfService(service.id)
-    .every((task) => !isOfCurrentRun(task, service) || !isDirty(service, task, undefined));
+  const isCurrent = tasksWithLast(service.id, view).every(
+    (task) => !isOfCurrentRun(task, service) || !isDirty(service, task, undefined),
+  );
   const remedy = `start it with skein job run ${nameOf(service)}`;
   if (run.state === JobRun_State.NONE || !isCurrent) return `has not run with its current spec: ${remedy}`;
   if (isRunActive(run)) return "has not completed";
@@ -103,7 +104,7 @@ function problemOf(service: Service | undefined, view: Reader, world: Orchestrat
   const run = recordOf(service);
   if (run) return recordedRunProblem(service, run, view);
   if (service.startHold !== "") return "has not started";
-  if (isJob(service)) return jobProblem(service, view.tasksOfService(service.id), view);
+  if (isJob(service)) return jobProblem(service, tasksWithLast(service.id, view), view);
   const tasks = currentTasks(service, view);
   const mode = service.spec?.mode;
   const wanted = mode?.case === "replicated" ? Number(mode.value.replicas) : tasks.length;

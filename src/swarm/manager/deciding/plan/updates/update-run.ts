@@ -1,18 +1,25 @@
 /**
- * Tracks one update or rollback: which slots have had their turn to be replaced, which new tasks have failed, and the
- * resulting `UpdateStatus`. It replaces no task itself. The state is kept in the leader's memory, and a new leader
- * rebuilds it from the tasks.
+ * Judges an update or a rollback within one plan: which slots have had their turn, which new tasks have failed, and the
+ * resulting `UpdateStatus`. It reads `Rollout.update` and the slots' turns, and collects their changes. It replaces no
+ * task itself. This module is pure.
  */
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
-import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../../common/defaults.ts";
-import { isDesiredRunning, isOver, isRefused, slotOf, stateOf, createdAt } from "../../../common/tasks.ts";
+import {
+  type Task,
+  SlotTurn_State,
+  type SlotTurn,
+  type UpdateProgress,
+  UpdateProgressSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState, UpdateConfig_FailureAction, type UpdateFailure } from "#proto/docker/swarmkit/types_pb.js";
+import { durationMs, UPDATE_MONITOR_MS } from "../../../common/defaults.ts";
+import { isDesiredRunning, isOver, isRefused, slotOf, stateOf } from "../../../common/tasks.ts";
 import { isOutdated, isUp, updateObstacle } from "../slots/causes.ts";
-import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
+import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
 import { hasCompletedAsExpected } from "../tasks/one-shot.ts";
 import { hasExitedByItself } from "../../records/restarts.ts";
 import { isOccupied, type Slot, taskOf } from "../slots/slot.ts";
-import { isOfVersion, lastHolder } from "../tasks/task.ts";
+import { isOfVersion } from "../tasks/task.ts";
+import { lastHolder } from "../../records/slot.ts";
 import {
   completed,
   inProgress,
@@ -23,6 +30,7 @@ import {
   type ServiceEdit,
   updateConfigOf,
   withFailure,
+  updateFailureOf,
 } from "../../records/update-status.ts";
 import { rolledBack, skippedVersionWarnings } from "../rollouts/rollback-target.ts";
 import { maxOf } from "../../../../../base/collections/list.ts";
@@ -35,187 +43,195 @@ import {
   slotsAwaitingTrial,
 } from "../rollouts/batch.ts";
 import { isGuarded, isOnTrial, trialMs } from "../../records/rollout.ts";
+import { type TurnChange, turnDuring, turnTransitions } from "../../records/turn.ts";
+import { create } from "@bufbuild/protobuf";
+import { versionOf } from "../../../../store/objects.ts";
+
+const { NONE, STARTING, REJECTED, MONITORED, OVER } = SlotTurn_State;
 
 /** The status explains a wait for the trial once it has lasted this long. */
 const EXPLAIN_TRIAL_MS = 15_000;
-
-/** A turn ends when its task runs or fails. The delay and the monitor period begin then. */
-type UpdateTurn =
-  | { readonly state: "starting"; readonly taskId: string }
-  | { readonly state: "rejected"; readonly task: Task }
-  | { readonly state: "monitored"; readonly taskId: string; readonly endedAt: number }
-  | { readonly state: "over"; readonly endedAt: number };
 
 const isPending = ({ update }: Slot): boolean => update === "due" || update === "waiting";
 
 const hasNoPlace = (slot: Slot): boolean => isOccupied(slot) && isStillUnplaced(slot.successor ?? slot.current);
 
-const dueTo = ({ id }: Task): string => `due to failure or early termination of task ${id}`;
+const dueTo = (taskId: string): string => `due to failure or early termination of task ${taskId}`;
 
-const versionOf = ({ specVersion }: Service): bigint => specVersion?.index ?? 0n;
+const hasEnded = ({ state }: SlotTurn): boolean => state === MONITORED || state === OVER;
+
+/** When the turn's task ran or failed, in monotonic milliseconds. */
+const endedAt = ({ endedMs }: SlotTurn, world: OrchestratorInputs): number => world.since(`turn ${endedMs}`, endedMs);
 
 export class UpdateRun {
-  readonly #version: bigint;
-  readonly #isRollback: boolean;
-  /** The number of slots that had to be updated when the run began. */
-  readonly #total: number;
-  /** Each slot's latest turn, by its key. */
-  readonly #turns = new Map<string, UpdateTurn>();
-  /** The slots whose turn has come, and waits for the image. */
-  readonly #fetching = new Set<string>();
-  readonly #rejectedSlots = new Set<string>();
-  /** The keys of the slots that had yet to be updated in an earlier plan. */
-  readonly #pending = new Set<string>();
-  readonly #failedTasks = new Set<string>();
-  readonly #failedSlots = new Set<string>();
-  /** The keys of the slots outside the batch that did not work when their turn came. */
-  readonly #alreadyBroken = new Set<string>();
-  /** The failures in those slots, which do not count yet. */
-  readonly #deferred = new Map<string, Task>();
-  /**
-   * The tasks that had failed before this deploy, and awaited their restart. Their cause may have been removed since.
-   */
-  readonly #earlierFailures: ReadonlySet<string>;
-  /** The tasks of the batch that had ended or been stopped when the run began. */
-  readonly #endedBefore: ReadonlySet<string>;
+  readonly progress: UpdateProgress;
+  /** What this plan changes in each slot's turn, by the slot's key. */
+  readonly changes = new Map<string, TurnChange>();
+  /** The stored turns with those changes. */
+  readonly #turns = new Map<string, SlotTurn>();
+  readonly #world: OrchestratorInputs;
   readonly #begunAt: number;
 
-  /** Continues `previous`, or begins a run. Undefined if the service is not being updated. */
-  static of(previous: UpdateRun | undefined, slots: readonly Slot[], world: OrchestratorInputs): UpdateRun | undefined {
-    const { service } = world;
+  /** The stored update, or one that begins with this plan. Undefined if the service is not being updated. */
+  static of(slots: readonly Slot[], world: OrchestratorInputs): UpdateRun | undefined {
+    const { service, rollout } = world;
     if (service.startHold !== "" || isUpdatePaused(service)) return undefined;
-    if (previous && previous.#version === versionOf(service) && previous.#isRollback === isRollingBack(service)) {
-      return previous;
-    }
+    if (rollout.update) return new UpdateRun(rollout.update, world);
     // A spec that only cancels an earlier update's successors is reported as an update too, as on Docker.
     const cancelsSuccessor = ({ stops }: Slot) =>
       stops.some(({ task, reason }) => reason === "superseded" && isOutdated(task, world));
     const isNeeded = slots.some(isPending) || (!service.updateStatus && slots.some(cancelsSuccessor));
-    return isNeeded || isUpdateUnderWay(service) ? new UpdateRun(slots, world) : undefined;
+    return isNeeded || isUpdateUnderWay(service) ? UpdateRun.begin(slots, world) : undefined;
   }
 
-  private constructor(slots: readonly Slot[], world: OrchestratorInputs) {
-    this.#version = versionOf(world.service);
-    this.#isRollback = isRollingBack(world.service);
+  /** `hadTurn` says which slots the update has reached before it had a record. */
+  static begin(slots: readonly Slot[], world: OrchestratorInputs, hadTurn = (_slot: Slot) => false): UpdateRun {
+    const total = slots.filter((slot) => isPending(slot) || hadTurn(slot) || isInBatch(slot, world)).length;
+    const progress = create(UpdateProgressSchema, { id: versionOf(world.service), total, begunMs: world.wall });
+    const run = new UpdateRun(progress, world);
     for (const slot of slots) {
-      const task = isUpdateUnderWay(world.service) ? begunTask(slot, world.service) : undefined;
-      if (!task) continue;
-      this.beginTurn(task, isOnTrial(world) && !isInBatch(slot, world));
-      if (stateOf(task) !== TaskState.RUNNING) continue;
-      this.#turns.set(slot.key, { state: "monitored", taskId: task.id, endedAt: stateSince(task, world) });
+      const ended = isInBatch(slot, world) ? slot.tasks.filter(isEndedOrStopped) : [];
+      if (ended.length === 0) continue;
+      // The cause of a failure before this deploy may have been removed since, so the restart gets its chance.
+      const failed = slot.phase !== "finished" && slot.update !== "failed" ? ended.filter(isOver) : [];
+      run.change(slot.key, { endedBefore: ended.map(({ id }) => id), failedBefore: failed.map(({ id }) => id) });
     }
-    this.#total = slots.filter((slot) => isPending(slot) || this.hasHadTurn(slot) || isInBatch(slot, world)).length;
-    const restarted = slots.filter(({ phase, update }) => phase !== "finished" && update !== "failed");
-    const failed = restarted.flatMap(({ tasks }) => tasks.filter(isOver));
-    this.#earlierFailures = new Set(failed.map(({ id }) => id));
-    const batch = slots.filter((slot) => isInBatch(slot, world)).flatMap(({ tasks }) => tasks);
-    this.#endedBefore = new Set(batch.filter(isEndedOrStopped).map(({ id }) => id));
-    this.#begunAt = world.now;
+    return run;
   }
 
-  hadEnded({ id }: Task): boolean {
-    return this.#endedBefore.has(id);
+  private constructor(progress: UpdateProgress, world: OrchestratorInputs) {
+    this.progress = progress;
+    this.#world = world;
+    this.#begunAt = world.since(`update ${progress.id}`, progress.begunMs);
+    for (const { key, turn } of world.view.slotsOfService(world.service.id)) {
+      if (turn?.updateId === progress.id) this.#set(key, turn);
+    }
+  }
+
+  #set(key: string, turn: SlotTurn): void {
+    this.#turns.set(key, turn);
+    // `world.since` forgets a time that one plan does not ask for.
+    if (hasEnded(turn)) endedAt(turn, this.#world);
+  }
+
+  change(key: string, change: TurnChange): void {
+    this.#set(key, { ...turnDuring(this.progress.id, this.#turns.get(key)), ...change });
+    this.changes.set(key, { ...this.changes.get(key), ...change });
+  }
+
+  hadEnded(task: Task): boolean {
+    return this.#turns.get(slotOf(task))?.endedBefore.includes(task.id) ?? false;
   }
 
   /** `wasBroken` says that the slot did not work before, so that a failure may not be the release's fault. */
   beginTurn(task: Task, wasBroken = false): void {
-    this.#fetching.delete(slotOf(task));
-    this.#turns.set(slotOf(task), { state: "starting", taskId: task.id });
-    this.#alreadyBroken[wasBroken ? "add" : "delete"](slotOf(task));
+    this.change(slotOf(task), turnTransitions.begun(task, wasBroken));
   }
 
   awaitImage(current: Task): void {
-    this.#fetching.add(slotOf(current));
+    if (!this.#turns.get(slotOf(current))?.awaitsImage) this.change(slotOf(current), { awaitsImage: true });
   }
 
-  /**
-   * Records a turn whose fetch or start check failed. `task` is kept here, since the reaper may delete it before the
-   * next plan.
-   */
+  /** Records a turn whose fetch or start check failed. */
   reject(task: Task, wasBroken: boolean): void {
-    this.#alreadyBroken[wasBroken ? "add" : "delete"](slotOf(task));
-    this.#turns.set(slotOf(task), { state: "rejected", task });
-    this.#rejectedSlots.add(slotOf(task));
+    this.change(slotOf(task), turnTransitions.rejected(updateFailureOf(task), wasBroken));
   }
 
   /** Whether a failed fetch or check was already counted for the slot. Its retries do not count as further failures. */
   wasRejected({ key }: Slot): boolean {
-    return this.#rejectedSlots.has(key);
-  }
-
-  /**
-   * Monitors the replacements of tasks that ended while their slot waited for the image, so that their failures count.
-   */
-  #adoptReplacements(slots: ReadonlyMap<string, Slot>, world: OrchestratorInputs): void {
-    for (const key of this.#fetching) {
-      const slot = slots.get(key);
-      if (slot && isOccupied(slot) && !isOutdated(slot.current, world)) this.beginTurn(slot.current);
-      else if (!slot || !(isPending(slot) || slot.phase === "interrupted")) this.#fetching.delete(key);
-    }
+    return this.#turns.get(key)?.rejection !== undefined;
   }
 
   hasHadTurn({ key }: Slot): boolean {
-    return this.#turns.has(key);
+    return (this.#turns.get(key)?.state ?? NONE) !== NONE;
   }
 
   hasFailed({ key }: Slot): boolean {
-    return this.#failedSlots.has(key);
+    return Boolean(this.#turns.get(key)?.failedTaskIds.length);
   }
 
   /** How the slot's turn still counts against the parallelism, if it does. */
   turnOf(slot: Slot, world: OrchestratorInputs): "starting" | "delay" | undefined {
     const turn = this.#turns.get(slot.key);
-    if (!turn || hasNoPlace(slot)) return undefined;
-    if (turn.state === "starting" || turn.state === "rejected") return "starting";
-    return hasPassed(turn.endedAt + durationMs(updateConfigOf(world.service)?.delay, 0), world) ? undefined : "delay";
+    if (!turn || turn.state === NONE || hasNoPlace(slot)) return undefined;
+    if (!hasEnded(turn)) return "starting";
+    const delayMs = durationMs(updateConfigOf(world.service)?.delay, 0);
+    return hasPassed(endedAt(turn, world) + delayMs, world) ? undefined : "delay";
   }
 
   /** Takes note of what the new tasks did since the last plan. Returns the failure action, if that ends the run. */
   observe(slots: readonly Slot[], world: OrchestratorInputs): ServiceEdit | undefined {
     const byKey = new Map(slots.map((slot) => [slot.key, slot]));
-    this.#adoptReplacements(byKey, world);
-    this.#followPendingSlots(slots, world);
+    for (const [key, turn] of this.#turns) if (turn.awaitsImage) this.#adoptReplacement(key, byKey.get(key), world);
+    for (const slot of slots) this.#followPendingSlot(slot, world);
     const exits = this.#exitsInBatch(slots, world);
     for (const [key, turn] of this.#turns) {
-      if (turn.state === "over") continue;
-      const { next, exited } = advance(turn, byKey.get(key), world);
-      this.#turns.set(key, next);
-      if (!exited || isSuccessfulMigration(exited, slots, world)) continue;
-      if (this.#alreadyBroken.has(key)) this.#deferred.set(key, exited);
-      else exits.set(key, exited);
+      if (turn.state === NONE || turn.state === OVER) continue;
+      const { change, exited } = advance(turn, byKey.get(key), world);
+      if (change) this.change(key, change);
+      const hasFailed = exited && !isSuccessfulMigration(exited, slots, world);
+      const failure = turn.state === REJECTED ? turn.rejection : hasFailed && updateFailureOf(exited);
+      if (!failure) continue;
+      if (turn.wasBroken) this.change(key, { deferred: failure });
+      else exits.set(key, failure);
     }
+    const deferred = [...this.#turns].flatMap(([key, { deferred: failure }]) => (failure ? { key, failure } : []));
     const defers = () =>
       isGuarded(world.service) &&
       slots.some((slot) => isWorkingAndOutdated(slot, world) || isWorkingAndHeldBack(slot, world));
-    if (this.#deferred.size > 0 && !defers()) {
-      for (const [key, exited] of this.#deferred) if (!exits.has(key)) exits.set(key, exited);
-      this.#deferred.clear();
+    if (deferred.length > 0 && !defers()) {
+      for (const { key, failure } of deferred) {
+        if (!exits.has(key)) exits.set(key, failure);
+        this.change(key, { deferred: undefined });
+      }
     }
-    for (const [key, { id }] of exits) {
-      this.#failedTasks.add(id);
-      this.#failedSlots.add(key);
+    for (const [key, { taskId }] of exits) {
+      this.change(key, { failedTaskIds: [...new Set(this.#turns.get(key)?.failedTaskIds).add(taskId)] });
     }
-    const [failed] = exits.values();
+    const [failure] = exits.values();
+    if (!failure) return undefined;
+    const failures = this.#turns.values().reduce((sum, { failedTaskIds }) => sum + failedTaskIds.length, 0);
     // The limit is a 32-bit float, in which 0.7 is slightly less than 7/10.
-    const ratio = Math.fround(this.#failedTasks.size / this.#total);
-    if (!failed || ratio <= (updateConfigOf(world.service)?.maxFailureRatio ?? 0)) return undefined;
-    const action = failureAction(failed, world);
-    return action && withFailure(action, failed);
+    const ratio = Math.fround(failures / this.progress.total);
+    if (ratio <= (updateConfigOf(world.service)?.maxFailureRatio ?? 0)) return undefined;
+    const action = failureAction(failure.taskId, world);
+    return action && withFailure(action, failure);
+  }
+
+  /** Monitors the replacement of a task that ended while its slot waited for the image, so that its failure counts. */
+  #adoptReplacement(key: string, slot: Slot | undefined, world: OrchestratorInputs): void {
+    if (slot && isOccupied(slot) && !isOutdated(slot.current, world)) this.beginTurn(slot.current);
+    else if (!slot || !(isPending(slot) || slot.phase === "interrupted")) this.change(key, { awaitsImage: false });
+  }
+
+  /**
+   * A slot can get the new version outside a turn, as when it restarts or its pin is released. Count that as the slot's
+   * turn, and monitor it.
+   */
+  #followPendingSlot(slot: Slot, world: OrchestratorInputs): void {
+    if (!isOccupied(slot) || this.hasHadTurn(slot)) return;
+    if (!this.#turns.get(slot.key)?.wasDue) {
+      // Its successor may be older than the update.
+      if (slot.phase === "replacing" && isPending(slot)) this.change(slot.key, { wasDue: true });
+    } else if (slot.update === "none" && isOfVersion(world.service, slot.current)) {
+      this.beginTurn(slot.current, isOnTrial(world) && !isInBatch(slot, world));
+    }
   }
 
   /**
    * While working slots wait, every exit in the batch is a failure, also outside a turn of this run. A release that is
    * deployed again would otherwise wait forever.
    */
-  #exitsInBatch(slots: readonly Slot[], world: OrchestratorInputs): Map<string, Task> {
+  #exitsInBatch(slots: readonly Slot[], world: OrchestratorInputs): Map<string, UpdateFailure> {
     const batch = slotsAwaitingTrial(slots, world).length > 0 ? slots.filter((slot) => isInBatch(slot, world)) : [];
-    const exits = new Map<string, Task>();
+    const exits = new Map<string, UpdateFailure>();
     for (const slot of batch) {
       const task = lastHolder(slot.tasks);
-      if (!task || this.hasFailed(slot) || isOutdated(task, world) || this.#earlierFailures.has(task.id)) continue;
+      if (!task || this.hasFailed(slot) || isOutdated(task, world)) continue;
+      if (this.#turns.get(slot.key)?.failedBefore.includes(task.id)) continue;
       // A task that is not restarted can pass no trial, even if a drain has stopped it.
       const isFailure = slot.phase === "finished" ? slot.update === "none" && isOver(task) : hasExitedByItself(task);
-      if (isFailure) exits.set(slot.key, task);
+      if (isFailure) exits.set(slot.key, updateFailureOf(task));
     }
     return exits;
   }
@@ -228,23 +244,10 @@ export class UpdateRun {
       isInBatch(slot, world) && (this.turnOf(slot, world) !== "starting" || lacksNode(slot));
     if (!slots.some(isTrying) || slotsAwaitingTrial(slots, world).length === 0) return false;
     const lastTurnAt = maxOf(
-      [...this.#turns.values()].flatMap((turn) => ("endedAt" in turn ? turn.endedAt : [])),
+      [...this.#turns.values()].filter(hasEnded).map((turn) => endedAt(turn, world)),
       this.#begunAt,
     );
     return trialMs(world.service) >= EXPLAIN_TRIAL_MS || hasPassed(lastTurnAt + EXPLAIN_TRIAL_MS, world);
-  }
-
-  /**
-   * A slot can get the new version outside a turn, as when it restarts or its pin is released. Count that as the slot's
-   * turn, and monitor it.
-   */
-  #followPendingSlots(slots: readonly Slot[], world: OrchestratorInputs): void {
-    for (const slot of slots) {
-      if (isPending(slot)) this.#pending.add(slot.key);
-      if (!isOccupied(slot) || slot.update !== "none" || !this.#pending.delete(slot.key)) continue;
-      if (!this.hasHadTurn(slot) && isOfVersion(world.service, slot.current))
-        this.beginTurn(slot.current, isOnTrial(world) && !isInBatch(slot, world));
-    }
   }
 
   /**
@@ -261,22 +264,19 @@ export class UpdateRun {
     // If no replica runs at all, the update has achieved nothing yet.
     const isServing = slots.some((slot) => isOccupied(slot) && isUp(slot.current, world));
     const unplaced = new Set(isServing ? slots.filter(hasNoPlace).map(({ key }) => key) : []);
-    if (
-      keepsVersion ||
-      slots.some(isPending) ||
-      this.#fetching.size > 0 ||
-      this.#deferred.size > 0 ||
-      this.#turns
-        .entries()
-        .some(([key, { state }]) => state === "monitored" || (state !== "over" && !unplaced.has(key)))
-    ) {
+    const isOpen = ([key, { state, awaitsImage, deferred }]: [string, SlotTurn]) =>
+      awaitsImage ||
+      deferred ||
+      state === MONITORED ||
+      ((state === STARTING || state === REJECTED) && !unplaced.has(key));
+    if (keepsVersion || slots.some(isPending) || this.#turns.entries().some(isOpen)) {
       const waitingFor = slots.some(({ update }) => update === "waiting") ? updateObstacle(world) : undefined;
       const trial = `in progress: waiting for a task of the new version to keep running for ${trialMs(service) / 1000} s`;
       const otherWait = firstDataWait(slots, world) ?? (this.showsTrial(slots, world) ? trial : undefined);
       return { isOver: false, edit: inProgress(service, waitingFor, wall, otherWait) };
     }
     const failed = lastHolder(slots.find(({ update }) => update === "failed")?.tasks ?? []);
-    return { isOver: true, edit: failed ? paused(service, dueTo(failed), wall) : completed(service, wall) };
+    return { isOver: true, edit: failed ? paused(service, dueTo(failed.id), wall) : completed(service, wall) };
   }
 }
 
@@ -287,44 +287,41 @@ function firstDataWait(slots: readonly Slot[], world: OrchestratorInputs): strin
   return task && (world.volumes.dataWait(task) ?? world.volumes.blockedWait(task));
 }
 
-/** The task that a previous leader created for this update. Failures that it handled are left to the restart policy. */
-function begunTask({ tasks }: Slot, service: Service): Task | undefined {
-  const startedAt = timestampMs(service.updateStatus?.startedAt);
-  const task = tasks.findLast((task) => isDesiredRunning(task) && isOfVersion(service, task));
-  if (!task || createdAt(task) < startedAt || task.crashes) return undefined;
-  // An additional replica that cannot be scheduled does not block the update.
-  return (task.displaces ?? tasks.length > 1) || stateOf(task) >= TaskState.ASSIGNED ? task : undefined;
-}
-
-/** A turn's next state, and its task if that has exited too early. */
+/** The change of a turn that has begun, and its task if that has exited too early. */
 function advance(
-  turn: Exclude<UpdateTurn, { state: "over" }>,
+  turn: SlotTurn,
   slot: Slot | undefined,
   world: OrchestratorInputs,
-): { next: UpdateTurn; exited?: Task } {
-  if (turn.state === "rejected") return { next: { state: "over", endedAt: world.now }, exited: turn.task };
-  const task = slot?.tasks.find(({ id }) => id === turn.taskId);
-  const over: UpdateTurn = { state: "over", endedAt: turn.state === "monitored" ? turn.endedAt : world.now };
+): { change?: TurnChange; exited?: Task } {
+  const over = turnTransitions.over(turn, world.wall);
+  if (turn.state === REJECTED || !slot) return { change: over };
+  // The task's last report may have finished it.
+  const task = slot.tasks.find(({ id }) => id === turn.taskId) ?? world.view.get("task", turn.taskId);
   const monitorMs = durationMs(updateConfigOf(world.service)?.monitor, UPDATE_MONITOR_MS);
   // A task that stops working within the period has failed, however long its stop and its cleanup take.
   const hasOutlasted =
-    turn.state === "monitored" && !task?.status?.ending && hasPassed(turn.endedAt + monitorMs, world);
-  if (!slot || hasOutlasted) return { next: over };
-  if (task && hasExitedByItself(task)) return { next: over, exited: task };
-  if (turn.state === "monitored") return { next: task && !isOver(task) ? turn : over };
+    turn.state === MONITORED && !task?.status?.ending && hasPassed(endedAt(turn, world) + monitorMs, world);
+  if (hasOutlasted) return { change: over };
+  if (task && hasExitedByItself(task)) return { change: over, exited: task };
+  if (turn.state === MONITORED) return task && !isOver(task) ? {} : { change: over };
 
+  const after = (change: TurnChange) => {
+    const next = advance({ ...turn, ...change }, slot, world);
+    return { ...next, change: { ...change, ...next.change } };
+  };
   if (task && isDesiredRunning(task)) {
     // A task on a lost node is not stopped until its successor runs, so that successor's failure must end the turn.
     const successors = slot.tasks.slice(slot.tasks.indexOf(task) + 1);
     const exited = successors.find((other) => hasExitedByItself(other) && !isOutdated(other, world));
-    if (exited) return { next: over, exited };
+    if (exited) return { change: over, exited };
     const runs = stateOf(task) === TaskState.RUNNING && !slot.stops.some((stop) => stop.task === task);
-    return runs ? advance({ state: "monitored", taskId: task.id, endedAt: world.now }, slot, world) : { next: turn };
+    return runs ? after(turnTransitions.running(world.wall)) : {};
   }
   // The task was stopped before it ran, as in a failover. The turn passes to its replacement.
   const replacement = slot.tasks.findLast(isDesiredRunning);
-  if (!replacement || isOutdated(replacement, world)) return { next: over };
-  return advance({ state: "starting", taskId: replacement.id }, slot, world);
+  return replacement && !isOutdated(replacement, world)
+    ? after(turnTransitions.passedOn(replacement))
+    : { change: over };
 }
 
 /**
@@ -337,15 +334,15 @@ function isSuccessfulMigration(task: Task, slots: readonly Slot[], world: Orches
   return !endangersOthers && world.isPrerequisite();
 }
 
-function failureAction(failed: Task, world: OrchestratorInputs): ServiceEdit | undefined {
+function failureAction(taskId: string, world: OrchestratorInputs): ServiceEdit | undefined {
   const { service, wall } = world;
   const action = updateConfigOf(service)?.failureAction;
   if (action === UpdateConfig_FailureAction.CONTINUE) return undefined;
   if (action !== UpdateConfig_FailureAction.ROLLBACK || isRollingBack(service) || !service.previousSpec) {
-    return paused(service, dueTo(failed), wall);
+    return paused(service, dueTo(taskId), wall);
   }
   const obstacle = world.rollbackObstacle();
-  if (obstacle !== undefined) return paused(service, `${dueTo(failed)}; it cannot be rolled back: ${obstacle}`, wall);
-  const message = [`update rolled back ${dueTo(failed)}`, ...skippedVersionWarnings(service)].join("; ");
+  if (obstacle !== undefined) return paused(service, `${dueTo(taskId)}; it cannot be rolled back: ${obstacle}`, wall);
+  const message = [`update rolled back ${dueTo(taskId)}`, ...skippedVersionWarnings(service)].join("; ");
   return (current) => rolledBack(current, message, wall);
 }

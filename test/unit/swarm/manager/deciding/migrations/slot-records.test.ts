@@ -13,7 +13,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../../../../src/base/log.ts";
 import { systemClock } from "../../../../../../src/base/time/clock.ts";
-import { lastHolder } from "../../../../../../src/swarm/manager/deciding/plan/tasks/task.ts";
+import { lastHolder } from "../../../../../../src/swarm/manager/deciding/records/slot.ts";
 import { isUpdateWaiting } from "../../../../../../src/swarm/manager/deciding/records/update-status.ts";
 import { FirstTerm } from "../../../../../../src/swarm/manager/host/first-term.ts";
 import { missingSlotRecords } from "../../../../../../src/swarm/manager/deciding/migrations/slot-records.ts";
