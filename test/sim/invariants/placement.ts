@@ -2,12 +2,14 @@
 
 import { isDeepStrictEqual } from "node:util";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { describeSimVolume } from "../fakes/directories.ts";
 import { hostNameOf } from "../fakes/hardware.ts";
 import { JOB } from "../scenario/workload.ts";
 import {
   type Invariant,
   isActive,
+  isDraining,
   isLive,
   isPlaced,
   isSameVersion,
@@ -77,6 +79,7 @@ function mayFollowData(swarm: Observer, task: Task): boolean {
 /** By zone if the spec asks for that, then by the service's tasks on the node, then by all of its tasks. */
 export const tasksAreSpread: Invariant = (swarm, fail) => {
   const mayBeAvoided = watchPenalties(swarm);
+  const plannedAhead = watchStopFirstTurns(swarm);
   swarm.cluster.commits.on((changes) => {
     const assigned = changes.flatMap(({ kind, object, old }) =>
       kind === "task" && isPlaced(object) && old?.nodeId === "" ? object : [],
@@ -90,17 +93,34 @@ export const tasksAreSpread: Invariant = (swarm, fail) => {
           ({ id }) =>
             id !== task.nodeId &&
             fits(swarm, task, id) &&
-            !(task.preferredNodeId !== "" && missingBindSource(swarm, task, id)) &&
-            !(task.preferredNodeId === task.nodeId && wasFullAtChoice(swarm, task, id)) &&
+            !(plannedAhead.has(task.id) && (missingBindSource(swarm, task, id) || wasFullAtChoice(swarm, task, id))) &&
             !mayBeAvoided(task, id) &&
-            isEmptier(swarm, task, id, assigned.length === 1 && task.preferredNodeId === ""),
+            isEmptier(swarm, task, id, assigned.length === 1 && !plannedAhead.has(task.id)),
         );
       if (better) fail(`${taskName(task)} is assigned to ${task.nodeId}, although ${better.id} has fewer tasks`);
     }
   });
 };
 
-/** A preferred node is chosen and checked before the task is created, which can be long before it is assigned. */
+/**
+ * The tasks for which an update or a drain stops a running one first. Their node is chosen and checked before that, which
+ * can be long before they are assigned.
+ */
+function watchStopFirstTurns(swarm: Observer): ReadonlySet<string> {
+  const ids = new Set<string>();
+  swarm.onTask((task, old) => {
+    if (old || task.desiredState !== TaskState.READY || task.jobIteration) return;
+    if (task.serviceAnnotations?.labels["skein.image.prefetch"] === "false") return;
+    const isReplaced = (other: Task) => {
+      const { running, ended, givenUp } = swarm.timesOf(other);
+      const hasCause = !isSameVersion(other, task) || swarm.recentNodes(other.nodeId).some(isDraining);
+      return hasCause && running <= swarm.now && Math.min(ended, givenUp) >= swarm.decidedSince;
+    };
+    if (swarm.neighboursOf(task).before.some(isReplaced)) ids.add(task.id);
+  });
+  return ids;
+}
+
 function wasFullAtChoice(swarm: Observer, task: Task, nodeId: string): boolean {
   const { created } = swarm.timesOf(task);
   const others = recentTasksOn(swarm, nodeId, created - REACTION_MS).filter(

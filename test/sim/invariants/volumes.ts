@@ -2,7 +2,7 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { fullName } from "../scenario/workload.ts";
 import { labelsOf, nameOf, pinOf, volumesOf } from "./declarations.ts";
-import { type Invariant, type Observer, replicasOf, taskName } from "./observer.ts";
+import { type Invariant, isWanted, type Observer, replicasOf, taskName } from "./observer.ts";
 import { meetsConstraints, mountSourcesOf } from "./specs.ts";
 import { type Token, Tokens } from "./tokens.ts";
 
@@ -42,8 +42,12 @@ export const slotsKeepTheirData: Invariant = (swarm, fail) => {
     // A service whose replicas are spread has several such volumes, and the first to serve need not be the one here.
     const isBesideReplica = swarm.view
       .tasksOfNode(task.nodeId)
+      .filter((replica) => isWanted(replica) && mountSourcesOf(replica).includes(volume))
       .some((replica) =>
-        others.some((other) => other.task.serviceId === replica.serviceId && other.slot !== replica.slot),
+        others.some(
+          ({ task: writer }) =>
+            writer.serviceId === replica.serviceId && writer.slot !== replica.slot && writer.nodeId !== replica.nodeId,
+        ),
       );
     return isAlone && !isBesideReplica && !others.some((other) => areKeptApart(swarm, task, other)) ? others : [];
   };

@@ -383,9 +383,12 @@ export class Operator {
   /** As the CLI does: pins the tag to its digest if the registry tells it. */
   async #resolve(name: ServiceName, definition: Definition, headers: Record<string, string>) {
     const tag = imageName(name, definition);
+    const { registry } = this.#cluster;
+    const wasOut = registry.outage !== undefined;
     const found = await this.tolerate(this.call("GET", `/distribution/${tag}/json`, undefined, headers));
     const image = found ? `${tag}@${found.Descriptor.digest}` : tag;
-    const acceptsImage = this.#releases.expectation(name, definition, image, this.#manager);
+    const isRegistryOut = !found && (wasOut || registry.outage !== undefined);
+    const acceptsImage = this.#releases.expectation(name, definition, image, this.#manager, isRegistryOut);
     const wasDisturbed = this.#cluster.now < this.#cluster.faultyUntil + RECONNECT_MS;
     return { image, label: this.#labelOf({ name, definition, acceptsImage, wasDisturbed }) };
   }

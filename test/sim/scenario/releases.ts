@@ -8,8 +8,8 @@ import { type Definition, fullName, imageName, JOB_IMAGE, type ServiceName } fro
 export class Releases {
   readonly #cluster: SimCluster;
   readonly #released = new Map<ServiceName, SimImage[]>();
-  /** What the managers had under a service's tag when it was created, if the client's lookup in the registry failed. */
-  readonly #firstImages = new Set<string>();
+  /** What the managers had under a service's tag when it was created, if the registry was out then. */
+  readonly #firstImages = new Map<ServiceName, string[]>();
   #builds = 0;
 
   constructor(cluster: SimCluster) {
@@ -55,19 +55,22 @@ export class Releases {
     definition: Definition,
     reference: string,
     manager: SimHost,
+    isRegistryOut: boolean,
   ): (image: SimImage) => boolean {
+    const { managers, faultyUntil, now, view } = this.#cluster;
+    if (!view.byName("service", fullName(name))) {
+      const built = managers.flatMap(({ machine }) => machine.images.find(reference)?.id ?? []);
+      this.#firstImages.set(name, isRegistryOut ? built : []);
+    }
     if (reference.includes("@")) return ({ digest }) => reference.endsWith(digest);
     if (definition.label?.startsWith("skein.image.source")) return () => true;
-    const { managers, faultyUntil, now, view } = this.#cluster;
-    if (!view.byName("service", fullName(name)))
-      for (const { id } of managers.flatMap(({ machine }) => machine.images.find(reference) ?? []))
-        this.#firstImages.add(id);
+    const firstImages = this.#firstImages.get(name) ?? [];
     const isReleased = ({ id }: SimImage) =>
       this.#released.get(definition.formerly ?? name)?.some((one) => one.id === id) === true;
     const asked = definition.image === "built on a manager" && now > faultyUntil + 20_000 ? managers : [manager];
     const held = asked.flatMap(({ machine }) => machine.images.find(reference) ?? []).filter(isReleased);
     // A node that reaches the registry may find a later release under the tag.
     return (image) =>
-      isReleased(image) ? held.every(({ build }) => image.build >= build) : this.#firstImages.has(image.id);
+      isReleased(image) ? held.every(({ build }) => image.build >= build) : firstImages.includes(image.id);
   }
 }
