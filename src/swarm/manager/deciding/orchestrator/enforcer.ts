@@ -11,13 +11,12 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import { isStateful } from "../../../volumes/storage.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
-import { dataWait, pinInputs } from "../data/planning.ts";
+import { dataWait, evict, pinInputs } from "../data/planning.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
 import { constraintsOf, meets } from "../records/constraints.ts";
 import { HeldResources, stillHas } from "../scheduler/generic.ts";
 import { genericOf } from "../scheduler/nodes.ts";
 import { isDesiredRunning, isLost, isOnNode, byAge } from "../../common/tasks.ts";
-import { evict } from "../data/evict.ts";
 import { awaitsPrerequisites } from "../plan/updates/prerequisites.ts";
 import { endTask } from "../plan/slots/stops.ts";
 

@@ -13,7 +13,7 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { isAccessTask } from "../../../volumes/access.ts";
 import { rollbackRefusal } from "../validation/rollback-refusal.ts";
-import { pinsChangedBy } from "../data/planning.ts";
+import { pinsChangedBy, slotVolumes, storeWithPins } from "../data/planning.ts";
 import { stays } from "../records/pinned.ts";
 import type { HasReported } from "../../common/report-times.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
@@ -31,8 +31,6 @@ import { removalStops } from "../plan/slots/stops.ts";
 import { hasOutdatedPolicy } from "../plan/tasks/task.ts";
 import { isUpdatePaused, isUpdateUnderWay } from "../records/update-status.ts";
 import { rolloutOf } from "../records/rollout.ts";
-import { storeWithPins } from "../data/pins/in-place.ts";
-import { slotVolumes } from "../data/slot-volumes.ts";
 import { slotEnded } from "../records/slot.ts";
 
 const DEBOUNCE_MS = 1;

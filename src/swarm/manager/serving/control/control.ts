@@ -53,7 +53,7 @@ import { rotationsDue } from "../../membership/keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
 import { nextRollout, rolloutAfterDeploy } from "../../deciding/records/rollout.ts";
 import { rollbackTargetAfter, rolledBack } from "../../deciding/plan/rollouts/rollback-target.ts";
-import { storedInputs, slotVolumes } from "../../deciding/data/slot-volumes.ts";
+import { slotVolumes, storedInputs } from "../../deciding/data/planning.ts";
 import { readSlots } from "../../deciding/plan/slots/scaling.ts";
 import { isUpdatePaused } from "../../deciding/records/update-status.ts";
 import { endTask } from "../../deciding/plan/slots/stops.ts";
