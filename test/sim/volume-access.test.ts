@@ -208,7 +208,7 @@ test("after its node is lost, a slot that is released with a hold starts only on
     await start(world, "replace", "crashes while starting");
     assert.equal(stateOf(await ended(world)), TaskState.FAILED);
     assert.deepEqual([world.isRunning(), world.mountable], [false, []]);
-    assert.ok(world.tasksOf(DATABASE).some((task) => /to restore volume uploads/.test(reasonOf(task))));
+    assert.ok(world.tasksOf(DATABASE).some((task) => /a restore job to fill volume uploads/.test(reasonOf(task))));
     await world.call("DELETE", "/services/job");
     await start(world, "replace", "quick one-shot");
     await ended(world);
@@ -232,7 +232,7 @@ for (const isHeldByCommand of [false, true]) {
       const { slots } = await world.call("GET", "/skein/v1/slots?service=app_b");
       assert.deepEqual([slots[0].volumes[0].pin, slots[0].volumes[0].node], ["held", undefined]);
       await world.perform({ do: "edit and deploy", service: "b", change: { replicas: 1 } });
-      await world.until("it waits", () => world.tasksOf("app_b").some((task) => /to restore/.test(reasonOf(task))));
+      await world.until("it waits", () => world.tasksOf("app_b").some((task) => /a restore job/.test(reasonOf(task))));
       await start(world, "replace", "quick one-shot", {}, volume);
       await world.until("it runs", () => world.isRunning("app_b"));
       assert.ok(world.disk("w1").rowsOf(volume) >= RESTORED_ROWS);
