@@ -388,8 +388,8 @@ export interface ControlApi {
   runJob(id: string): Promise<Service>;
   /** Ends a job's active run. Its tasks stop afterwards. */
   stopJob(id: string): Promise<Service>;
-  /** Where the slots of pinned services have their data. */
-  pins(): readonly VolumePin[];
+  /** Where the slots of pinned services have their data. With a name, only those of that service. */
+  pins(serviceName?: string): readonly VolumePin[];
   /** Says whom a service waits for or can write beside, after a change from `before`. It need not be stored. */
   writerWarnings(before: Service | undefined, service: Service): string[];
   /** Says why the service's replicas after the first would wait. It need not be stored. */

@@ -8,9 +8,9 @@ import {
   needsSingleWriter,
   pinnedBy,
 } from "../../src/swarm/manager/deciding/records/pinned.ts";
-import { pinRecordOf } from "../../src/swarm/manager/deciding/data/pins/records.ts";
-import { listedPrograms } from "../../src/swarm/manager/deciding/data/pins/writer-lists.ts";
-import { programKey } from "../../src/swarm/manager/deciding/data/writers/servers.ts";
+import { listedPrograms } from "../../src/swarm/manager/deciding/volumes/pins/writer-lists.ts";
+import { programKey } from "../../src/swarm/manager/deciding/volumes/writers/servers.ts";
+import { pinRecordOf } from "../../src/swarm/manager/deciding/records/volume.ts";
 import type { Reader } from "../../src/swarm/store/memory.ts";
 import { decodeObject } from "../../src/swarm/store/objects.ts";
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { storedInputs } from "../../src/swarm/manager/deciding/data/slot-volumes.ts";
+import { storedInputs } from "../../src/swarm/manager/deciding/volumes/slot-volumes.ts";
 import { readSlots } from "../../src/swarm/manager/deciding/plan/slots/scaling.ts";
 import { UpdateRun } from "../../src/swarm/manager/deciding/plan/updates/update-run.ts";
 import { ObjectTables } from "../../src/swarm/store/memory.ts";

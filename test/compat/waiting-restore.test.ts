@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { isHeldPin } from "../../src/swarm/manager/deciding/data/moves/access-site.ts";
+import { isHeldPin } from "../../src/swarm/manager/deciding/records/volume.ts";
 import { decodeObject } from "../../src/swarm/store/objects.ts";
 
 test("a stored restore keeps the job that it waits for, and a slot that never started keeps its hold", () => {

@@ -1,6 +1,7 @@
 /** /skein/v1: dry runs of service and node updates, and tunnels to a single node's API. */
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import { isDesiredRunning } from "../../swarm/manager/common/tasks.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import type { Preview } from "../../swarm/types.ts";
 import { leftDataWarnings } from "../../swarm/volumes/left-data.ts";
 import { anonymousPaths } from "../../swarm/volumes/storage.ts";
@@ -61,7 +62,7 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
       const running = control.tasks().filter((task) => task.serviceId === service.id && isDesiredRunning(task));
       const emptied = new Set(view.counts["is replaced"] ? running.flatMap(anonymousPaths) : []);
       const leftData = [
-        ...leftDataWarnings(service, next, control.pins()),
+        ...leftDataWarnings(service, next, control.pins(nameOf(next))),
         ...[...emptied].map((path) => `the data at ${path} is in an anonymous volume, which no new task gets`),
       ];
       return json({ ...view, ...(leftData.length > 0 && { leftData }) } satisfies PlanView);

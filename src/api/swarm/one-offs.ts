@@ -9,13 +9,13 @@ import { systemClock } from "../../base/time/clock.ts";
 import { ONE_OFF_CONTAINER_LABEL } from "../../engine/swarm/container.ts";
 import type { Engine } from "../../engine/types.ts";
 import { modelTask } from "../../swarm/manager/deciding/records/pinned.ts";
-import { allows, boundBy } from "../../swarm/manager/deciding/data/pins/pins.ts";
-import { lastServed } from "../../swarm/manager/deciding/data/placement/predecessor.ts";
+import { allows, boundBy } from "../../swarm/manager/deciding/volumes/pins/pins.ts";
+import { lastServed } from "../../swarm/manager/deciding/volumes/placement/predecessor.ts";
 import { byDigest } from "../../swarm/manager/deciding/plan/fetching/fetch-rules.ts";
 import { isOfVersion } from "../../swarm/manager/deciding/plan/tasks/task.ts";
 import { isUpdateWaiting } from "../../swarm/manager/deciding/records/update-status.ts";
 import { isDesiredRunning, isJob, isLost } from "../../swarm/manager/common/tasks.ts";
-import { holdsAgainst, volumeHolds } from "../../swarm/manager/deciding/data/moves/holds.ts";
+import { holdsAgainst, volumeHolds } from "../../swarm/manager/deciding/volumes/moves/holds.ts";
 import { isOneOff } from "../../swarm/specs/one-off.ts";
 import { prerequisitesOf } from "../../swarm/specs/start-order.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
@@ -80,7 +80,7 @@ function withServingVersion(service: Service, control: ControlApi): Service {
   const isReady = (name: string) => {
     const other = control.named("service", name);
     if (!other) return false;
-    const { phase } = serviceActivity(other, tasksOf(other), control.nodes(), control.pins());
+    const { phase } = serviceActivity(other, tasksOf(other), control.nodes(), control.pins(nameOf(other)));
     return phase === "completed" || (phase === "running" && !isJob(other));
   };
   const kept = tasksOf(service).find((task) => isDesiredRunning(task) && !isOfVersion(service, task));

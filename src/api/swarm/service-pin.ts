@@ -1,7 +1,7 @@
 /** The routes of `skein service pin` and `unpin`. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServicePinView } from "../../diagnostics/inspect/types.ts";
-import { isRemovedPinned } from "../../swarm/manager/deciding/data/pins/commands.ts";
+import { isRemovedPinned } from "../../swarm/manager/deciding/volumes/pins/commands.ts";
 import { pinnedBy, stays, allowsMultipleWriters } from "../../swarm/manager/deciding/records/pinned.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";

@@ -1,5 +1,6 @@
 /** The routes of `skein compose stop`, `start` and `restart`. */
 import { invalid, notFound } from "../../base/errors.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import { type ServiceActivity, serviceActivity } from "../../swarm/status/service-activity.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
@@ -20,7 +21,7 @@ function activityOf(control: ControlApi, id: string): ServiceActivity {
   const service = control.service(id);
   if (!service) throw notFound(`service ${id} not found`);
   const tasks = control.tasks().filter(({ serviceId }) => serviceId === id);
-  return serviceActivity(service, tasks, control.nodes(), control.pins());
+  return serviceActivity(service, tasks, control.nodes(), control.pins(nameOf(service)));
 }
 
 export function serviceStopRoutes(api: SwarmApi): ApiRoute[] {

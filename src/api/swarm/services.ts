@@ -192,7 +192,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...noRunWarnings(undefined, spec),
       ];
       const service = await control.createService(spec);
-      warnings.push(...dataWarnings({ pins: control.pins() }, service, control));
+      warnings.push(...dataWarnings({ pins: [] }, service, control));
       warnings.push(...control.writerWarnings(undefined, service), ...httpsWarnings(service, control));
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
     }),
@@ -224,7 +224,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
           : noRunWarnings(service.spec, rollback === "previous" ? service.previousSpec : spec)),
       ];
       if (service.stopped) warnings.push(`${nameOf(service)} gets no running task, because ${stoppedText}`);
-      const before = { service, pins: control.pins() };
+      const before = { service, pins: control.pins(nameOf(service)) };
       const updated =
         rollback === "previous"
           ? await control.updateService(service.id, version, spec, true)

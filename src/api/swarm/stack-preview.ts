@@ -2,6 +2,7 @@
 import { create } from "@bufbuild/protobuf";
 import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { hasContent } from "../../swarm/manager/serving/control/dependencies.ts";
@@ -10,7 +11,7 @@ import { dataWarnings } from "../../swarm/volumes/pin-warnings.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { configSpec, configSpecToProto, secretSpec, secretSpecToProto } from "./convert/secret.ts";
-import { type ServiceSpecJson, serviceSpec, serviceSpecToProto, serviceToJson } from "./convert/service.ts";
+import { serviceSpec, type ServiceSpecJson, serviceSpecToProto, serviceToJson } from "./convert/service.ts";
 import { controlOf, findConfig, findSecret, type SwarmApi, swarmRoute } from "./lookup.ts";
 import { specForApiVersion } from "./versions.ts";
 
@@ -31,7 +32,7 @@ export function dataOutlook(control: ControlApi, spec: ServiceSpec) {
   const scalingWait = control.scalingWait(changed);
   return {
     ...(scalingWait && { scalingWait }),
-    warnings: dataWarnings({ ...(service && { service }), pins: control.pins() }, changed, control),
+    warnings: dataWarnings({ ...(service && { service }), pins: control.pins(nameOf(changed)) }, changed, control),
   };
 }
 

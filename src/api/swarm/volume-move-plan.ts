@@ -12,9 +12,9 @@ import {
   nestedText,
   nestedVolumesOf,
   startProblems,
-} from "../../swarm/manager/deciding/data/moves/preflight.ts";
+} from "../../swarm/manager/deciding/volumes/moves/preflight.ts";
 import { slotKey } from "../../swarm/manager/deciding/records/move.ts";
-import { checkBeforeCopy } from "../../swarm/manager/deciding/data/pins/start-checks.ts";
+import { checkBeforeCopy } from "../../swarm/manager/deciding/volumes/pins/start-checks.ts";
 import { canCheck } from "../../swarm/manager/deciding/plan/fetching/fetch-rules.ts";
 import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/common/tasks.ts";
 import { hasFeature } from "../../swarm/specs/features.ts";

@@ -7,8 +7,9 @@ import { swarmId } from "../../base/id.ts";
 import { parseDuration } from "../../base/time/duration.ts";
 import { stays } from "../../swarm/manager/deciding/records/pinned.ts";
 import { newTask } from "../../swarm/manager/deciding/plan/tasks/task.ts";
-import { pinnedSources, placeOfPin } from "../../swarm/manager/deciding/data/pins/pins.ts";
+import { pinnedSources } from "../../swarm/manager/deciding/volumes/pins/pins.ts";
 import { hasJob, isMove } from "../../swarm/manager/deciding/records/move.ts";
+import { placeOfPin } from "../../swarm/manager/deciding/records/volume.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
@@ -17,7 +18,7 @@ import type { DrainVolumes, PinnedSlotView } from "../../swarm/volumes/move-view
 import { json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findNode, findService, type SwarmApi, slotParameter, swarmRoute } from "./lookup.ts";
+import { controlOf, findNode, findService, slotParameter, type SwarmApi, swarmRoute } from "./lookup.ts";
 import { previewMove } from "./volume-move-plan.ts";
 
 const DEFAULT_MAX_DOWNTIME = "5m";

@@ -4,7 +4,7 @@ import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { serviceSpec, serviceSpecToProto } from "../../api/swarm/convert/service.ts";
 import { call } from "../../base/engine-client.ts";
 import { list, str, struct } from "../../base/go-json.ts";
-import { announceDirectoryPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
+import { announceDirectoryPins } from "../../swarm/manager/deciding/volumes/pins/announcement.ts";
 import { schemaVersionAfter } from "../../swarm/specs/schema-version.ts";
 import type { ExistingSwarm, ListedNode } from "./swarm.ts";
 

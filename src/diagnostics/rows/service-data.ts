@@ -9,11 +9,11 @@ import {
   excludedData,
   mountedPins,
   type PinInputs,
-} from "../../swarm/manager/deciding/data/pins/excluded-data.ts";
+} from "../../swarm/manager/deciding/volumes/pins/excluded-data.ts";
 import { stays } from "../../swarm/manager/deciding/records/pinned.ts";
 import { isDesiredRunning, isJob, isLost, isRefused } from "../../swarm/manager/common/tasks.ts";
-import { isHeldPin } from "../../swarm/manager/deciding/data/moves/access-site.ts";
 import { isUnderWay } from "../../swarm/manager/deciding/records/move.ts";
+import { isHeldPin } from "../../swarm/manager/deciding/records/volume.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { ownsItsVolumes } from "../../swarm/volumes/stateful-slots.ts";

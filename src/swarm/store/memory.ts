@@ -2,7 +2,7 @@
  * The store's in-memory tables and indexes. Objects are immutable: a new version is a new object, so readers may hold
  * on to them.
  */
-import type { SlotRecord, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { PinRecord, SlotRecord, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type AnyObject, objectKinds, type ObjectKind, storedNameOf, type ObjectOf } from "./objects.ts";
 
 /** Read access to a state of the store. */
@@ -14,6 +14,8 @@ export interface Reader {
   tasksOfService(serviceId: string): Task[];
   tasksOfNode(nodeId: string): Task[];
   slotsOfService(serviceId: string): SlotRecord[];
+  /** The records that have a pin of the service with this name. */
+  pinRecordsOfService(name: string): PinRecord[];
 }
 
 /** The objects for each key. Empty keys are removed. */
@@ -37,12 +39,15 @@ class Index<T extends AnyObject> {
   }
 }
 
+const serviceNamesIn = (record: PinRecord | undefined) => new Set(record?.pins.map(({ serviceName }) => serviceName));
+
 export class ObjectTables implements Reader {
   #objects = new Map<ObjectKind, Map<string, AnyObject>>(objectKinds.map((kind) => [kind, new Map()]));
   #names = new Map<ObjectKind, Map<string, string>>(objectKinds.map((kind) => [kind, new Map()]));
   #byService = new Index<Task>();
   #byNode = new Index<Task>();
   #slots = new Index<SlotRecord>();
+  #pinsByService = new Index<PinRecord>();
 
   get<K extends ObjectKind>(kind: K, id: string): ObjectOf<K> | undefined {
     return this.#objects.get(kind)?.get(id) as ObjectOf<K> | undefined;
@@ -69,6 +74,10 @@ export class ObjectTables implements Reader {
     return this.#slots.get(serviceId);
   }
 
+  pinRecordsOfService(name: string): PinRecord[] {
+    return this.#pinsByService.get(name);
+  }
+
   /** Puts an object in its table; returns the one it replaces. */
   put<K extends ObjectKind>(kind: K, object: ObjectOf<K>): ObjectOf<K> | undefined {
     const old = this.get(kind, object.id);
@@ -77,6 +86,8 @@ export class ObjectTables implements Reader {
     const name = storedNameOf(kind, object);
     if (name !== undefined) this.#names.get(kind)?.set(name, object.id);
     if (kind === "slot") this.#slots.set((object as SlotRecord).serviceId, object as SlotRecord);
+    if (kind === "pin")
+      for (const name of serviceNamesIn(object as PinRecord)) this.#pinsByService.set(name, object as PinRecord);
     if (kind === "task") {
       const task = object as Task;
       this.#byService.set(task.serviceId, task);
@@ -98,6 +109,10 @@ export class ObjectTables implements Reader {
     const names = this.#names.get(kind);
     if (name !== undefined && names?.get(name) === old.id) names.delete(name);
     if (kind === "slot" && !next) this.#slots.delete((old as SlotRecord).serviceId, old.id);
+    if (kind === "pin") {
+      const left = serviceNamesIn(old as PinRecord).difference(serviceNamesIn(next as PinRecord | undefined));
+      for (const name of left) this.#pinsByService.delete(name, old.id);
+    }
     if (kind !== "task") return;
     const before = old as Task;
     const after = next as Task | undefined;

@@ -3,16 +3,16 @@
  * of a group commit share one overlay, and a failed one is rolled back to its starting point.
  */
 
-import type { SlotRecord, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { PinRecord, SlotRecord, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { conflict, notFound, SkeinError } from "../../base/errors.ts";
-import type { Reader, ObjectTables } from "./memory.ts";
+import type { Reader } from "./memory.ts";
 import {
   type AnyObject,
-  objectKinds,
   type ObjectKind,
-  storedNameOf,
+  objectKinds,
   type ObjectOf,
   stamped,
+  storedNameOf,
   versionOf,
 } from "./objects.ts";
 import { storesSlots } from "../specs/schema-version.ts";
@@ -50,14 +50,14 @@ interface Undo {
 }
 
 export class Overlay implements Transaction {
-  readonly #base: ObjectTables;
+  readonly #base: Reader;
   readonly #now: number;
   /** The commit's expected revision. It only has to differ from all earlier versions. */
   readonly #version: bigint;
   #writes = new Map<ObjectKind, Map<string, AnyObject | undefined>>(objectKinds.map((kind) => [kind, new Map()]));
   #journal: Undo[] = [];
 
-  constructor(base: ObjectTables, now: number, version: bigint) {
+  constructor(base: Reader, now: number, version: bigint) {
     this.#base = base;
     this.#now = now;
     this.#version = version;
@@ -91,6 +91,11 @@ export class Overlay implements Transaction {
 
   slotsOfService(serviceId: string): SlotRecord[] {
     return this.#merge("slot", this.#base.slotsOfService(serviceId), (slot) => slot.serviceId === serviceId);
+  }
+
+  pinRecordsOfService(name: string): PinRecord[] {
+    const hasPin = ({ pins }: PinRecord) => pins.some(({ serviceName }) => serviceName === name);
+    return this.#merge("pin", this.#base.pinRecordsOfService(name), hasPin);
   }
 
   create<K extends ObjectKind>(kind: K, object: ObjectOf<K>): ObjectOf<K> {
@@ -173,3 +178,6 @@ export class Overlay implements Transaction {
     return result;
   }
 }
+
+/** A transaction that is never committed, in which a planner tries out changes. */
+export const scratchOver = (view: Reader): Overlay => new Overlay(view, 0, 0n);

@@ -70,7 +70,7 @@ function creationWarnings(service: Service, slot: bigint, pins: readonly VolumeP
     .map((pin) => `the data of an earlier ${nameOf(service)}.${slot} stays behind in ${dataText(pin)}`);
 }
 
-/** Returns the warnings for a change. `before` is undefined for a new service, and `pins` are all pins of the swarm. */
+/** Returns the warnings for a change. `before` is undefined for a new service, and `pins` include those of the service. */
 export function leftDataWarnings(before: Service | undefined, after: Service, pins: readonly VolumePin[]): string[] {
   if (!stays(after) && !(before && stays(before))) return [];
   const own = pins.filter((pin) => pin.serviceName === nameOf(after) && !pin.provisional && pin.nodeId !== "");

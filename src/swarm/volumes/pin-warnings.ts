@@ -9,7 +9,7 @@ import {
   exclusionText,
   mountedPins,
   type PinInputs,
-} from "../manager/deciding/data/pins/excluded-data.ts";
+} from "../manager/deciding/volumes/pins/excluded-data.ts";
 import { canBePinned, modelTask, pinnedBy, stays, isPinTurnedOff } from "../manager/deciding/records/pinned.ts";
 import { isDesiredRunning, hasStarted } from "../manager/common/tasks.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
@@ -46,9 +46,9 @@ export function pinsOfService(world: PinInputs): VolumePin[] {
 
 /** Returns all warnings about the service's data. Call it after the change that resulted in `service`. */
 export function dataWarnings(before: Before, service: Service, control: ControlApi): string[] {
-  const world: PinInputs = { service, pins: () => control.pins(), node: (id) => control.node(id) };
   const name = nameOf(service);
-  const left = leftDataWarnings(before.service, service, control.pins());
+  const world: PinInputs = { service, pins: () => control.pins(name), node: (id) => control.node(id) };
+  const left = leftDataWarnings(before.service, service, control.pins(name));
   if (!stays(service)) {
     if (before.service) return [lostPinWarning(before.service, service) ?? [], left.slice(0, MAX_WARNINGS)].flat();
     const wasPinned = canBePinned(service) && !isPinTurnedOff(service) && pinsOfService(world).length > 0;

@@ -6,12 +6,12 @@ import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/obje
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { coveredStorage, declaresDatabase, pinnedBy, stays } from "../manager/deciding/records/pinned.ts";
-import { lastServed } from "../manager/deciding/data/placement/predecessor.ts";
-import { imageServer, mountOfPin, onlyShares, reportedServer } from "../manager/deciding/data/writers/servers.ts";
+import { lastServed } from "../manager/deciding/volumes/placement/predecessor.ts";
+import { imageServer, mountOfPin, onlyShares, reportedServer } from "../manager/deciding/volumes/writers/servers.ts";
 import { nextTaskOf } from "../manager/deciding/plan/tasks/task.ts";
-import { boundBy } from "../manager/deciding/data/pins/pins.ts";
+import { boundBy } from "../manager/deciding/volumes/pins/pins.ts";
 import { byAge, isDesiredRunning, isDrained, isGlobal, isJob, isLost, stateOf } from "../manager/common/tasks.ts";
-import { isHeldPin } from "../manager/deciding/data/moves/access-site.ts";
+import { stateOfPin } from "../manager/deciding/records/volume.ts";
 import { isComposeService } from "../specs/compose-services.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../status/names.ts";
 import { taskError } from "../status/service-status.ts";
@@ -99,10 +99,11 @@ function slotView(stored: StoredSlot, indexes: Indexes): StatefulSlotView | unde
   const model = { ...task, nodeId: "", status: tasks.findLast(({ status }) => status?.mounts)?.status };
   const pinnable = coveredStorage(model, service).map(({ source }) => source);
   const state = storageOf(model).filter(({ source, writable }) => writable || pinnable.includes(source));
+  const lastUsedOn = lastUses(tasks);
   const volumes = [...new Map(state.map((storage) => [storage.source, storage])).values()].map((storage) => {
     const isPinnable = pinnable.includes(storage.source);
     const pin = isPinnable ? pinOf(stored, model, storage.source, indexes) : undefined;
-    const where = pin ? pin.nodeId || pin.releasedFrom || undefined : lastUsedOn(tasks, storage.source);
+    const where = pin ? pin.nodeId || pin.releasedFrom || undefined : lastUsedOn.get(storage.source);
     const database = databaseView(stored, model, storage, isPinnable);
     const isKept = task.keptVolumes.some(({ name }) => name === storage.source);
     return {
@@ -175,17 +176,16 @@ function pinOf(
   return shared.every(({ nodeId }) => nodeId === shared[0]?.nodeId) ? shared[0] : undefined;
 }
 
-function lastUsedOn(tasks: readonly Task[], source: string): string | undefined {
+/** The node on which the slot has last used each source. */
+function lastUses(tasks: readonly Task[]): Map<string, string> {
   const served = lastServed(tasks);
-  return served && storageOf({ ...served.task, nodeId: "" }).some((own) => own.source === source)
-    ? served.nodeId
-    : undefined;
+  return new Map(served && storageOf({ ...served.task, nodeId: "" }).map(({ source }) => [source, served.nodeId]));
 }
 
 function pinState(pin: VolumePin | undefined, isPinnable: boolean): SlotVolumeView["pin"] {
   if (!pin) return isPinnable ? "pending" : "none";
-  if (isHeldPin(pin)) return "held";
-  return pin.displaced ? "displaced" : "pinned";
+  const state = stateOfPin(pin);
+  return state === "held" || state === "displaced" ? state : "pinned";
 }
 
 function volumeView(

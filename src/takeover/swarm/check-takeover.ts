@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { messageOf } from "../../base/errors.ts";
-import { announceDefaultPins, announceDirectoryPins } from "../../swarm/manager/deciding/data/pins/announcement.ts";
+import { announceDefaultPins, announceDirectoryPins } from "../../swarm/manager/deciding/volumes/pins/announcement.ts";
 import { unlockKeyOf } from "../../swarm/manager/membership/keys/autolock.ts";
 import { requiredEncryptionOf, spiFixFor } from "../../swarm/manager/deciding/overlay/encryption.ts";
 import { supportedVersionOf } from "../../swarm/store/etcd/version.ts";

@@ -10,8 +10,8 @@ import { migrateBeforeTerm } from "../../../src/swarm/manager/deciding/migration
 import { createAuthorizer } from "../../../src/swarm/manager/common/auth.ts";
 import { NodeTunnelBroker } from "../../../src/swarm/manager/serving/server/node-tunnels.ts";
 import { lostBy } from "../../../src/swarm/manager/common/tasks.ts";
-import { VolumeMover } from "../../../src/swarm/manager/deciding/data/moves/mover.ts";
-import { updateCheck } from "../../../src/swarm/manager/deciding/data/moves/preflight.ts";
+import { VolumeMover } from "../../../src/swarm/manager/deciding/volumes/moves/mover.ts";
+import { updateCheck } from "../../../src/swarm/manager/deciding/volumes/moves/preflight.ts";
 import type { StoreBackend } from "../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";

@@ -107,9 +107,9 @@ export const deploysKeepPinnedSlotsRunning = allOf(replacementsCanRun, waitsForD
 
 /** A new replica that shares a local volume goes to a node where another replica has it, never to an empty copy. */
 export const newReplicasJoinSharedVolumes: Invariant = (swarm, fail) => {
-  const storedPins = () => swarm.pins;
+  const allPinsInForce = () => swarm.pins;
   // An assignment writes its own pin, so it is judged by the pins before its commit.
-  let earlierPins = storedPins();
+  let earlierPins = allPinsInForce();
   let latestPins = earlierPins;
   swarm.onAssignment((task) => {
     const service = swarm.view.get("service", task.serviceId);
@@ -128,7 +128,7 @@ export const newReplicasJoinSharedVolumes: Invariant = (swarm, fail) => {
   });
   const remember = () => {
     earlierPins = latestPins;
-    latestPins = storedPins();
+    latestPins = allPinsInForce();
   };
   swarm.cluster.commits.on(remember);
   swarm.cluster.restored.on(remember);

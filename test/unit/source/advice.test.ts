@@ -12,6 +12,6 @@ test("only the messages of a tombstone, which has no files, name a command that 
   const found = files.filter((file) => outsideComment.test(readFileSync(join(root, file), "utf8")));
   assert.deepEqual(found.sort(), [
     "src/engine/store/volume-record.ts",
-    "src/swarm/manager/deciding/data/placement/wait-texts.ts",
+    "src/swarm/manager/deciding/volumes/placement/wait-texts.ts",
   ]);
 });

@@ -6,9 +6,9 @@ import { test } from "node:test";
 
 const cwd = join(import.meta.dirname, "../../../src/swarm/manager");
 
-test("the control API, the scheduler, the orchestrator and the dispatcher import only the interface of data/", () => {
-  const imports = globSync("*/{control,validation,scheduler,orchestrator,dispatcher}/**/*.ts", { cwd }).flatMap(
-    (file) => readFileSync(join(cwd, file), "utf8").match(/(?<=from "[./]+(?:deciding\/)?)data\/[^"]+/g) ?? [],
+test("the control API, the orchestrator and the dispatcher import only the interface of volumes/", () => {
+  const imports = globSync("*/{control,orchestrator,dispatcher}/**/*.ts", { cwd }).flatMap(
+    (file) => readFileSync(join(cwd, file), "utf8").match(/(?<=from "(?:\.\.|[./]+deciding)\/)volumes\/[^"]+/g) ?? [],
   );
-  assert.deepEqual([...new Set(imports)].sort(), ["data/index.ts", "data/planning.ts"]);
+  assert.deepEqual([...new Set(imports)].sort(), ["volumes/index.ts"]);
 });

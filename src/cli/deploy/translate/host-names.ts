@@ -1,6 +1,6 @@
 /**
  * Gives pinned replicas the host names that they had under Compose. The managers keep a name once a task has had it
- * (`swarm/manager/deciding/data/pins/host-names.ts`).
+ * (`swarm/manager/deciding/volumes/pins/host-names.ts`).
  */
 import { isGeneratedHostname, mayInspectItself } from "../../../swarm/specs/generated-hostname.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";

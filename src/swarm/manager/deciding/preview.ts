@@ -3,7 +3,7 @@
  * hypothetical store. This module is pure. Placements are a prediction: a task that starts later may be scheduled
  * differently.
  */
-import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   NodeRole,
   PortConfig_PublishMode,
@@ -15,14 +15,15 @@ import { pushAll } from "../../../base/collections/list.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { nameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
+import { scratchOver } from "../../store/transaction.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../../types.ts";
-import { pinsAfterUpdate } from "./data/pins/in-place.ts";
-import { stays, needsSingleWriter } from "./records/pinned.ts";
+import { updatePins } from "./volumes/pins/in-place.ts";
+import { PinnedPlacer } from "./volumes/placement/placer.ts";
+import { needsSingleWriter, stays } from "./records/pinned.ts";
 import { tasksToEvict } from "./orchestrator/enforcer.ts";
 import { canPrefetch, fetchesFirst, imageKeyOf } from "./plan/fetching/fetch-rules.ts";
 import { mayWaitForRoom, outdatedTasksOfOtherUpdates } from "./plan/fetching/room.ts";
 import type { OrchestratorInputs } from "./plan/inputs.ts";
-import { storedInputs, slotVolumes } from "./data/slot-volumes.ts";
 import { jobSteps } from "./plan/jobs.ts";
 import { readSlot } from "./plan/slots/read-slot.ts";
 import { withBatchRetried } from "./plan/rollouts/batch.ts";
@@ -31,16 +32,15 @@ import { isOccupied } from "./plan/slots/slot.ts";
 import { slotSteps } from "./plan/slots/steps.ts";
 import { ownStop, requestedStop } from "./plan/slots/stops.ts";
 import { slotHistory, updatedTask } from "./plan/tasks/next-task.ts";
-import { dataWait, exclusionText } from "./data/pins/excluded-data.ts";
-import { moveWarning } from "./data/placement/predecessor.ts";
+import { dataWait, exclusionText, pinInputs } from "./volumes/pins/excluded-data.ts";
+import { moveWarning } from "./volumes/placement/predecessor.ts";
 import { FilterPipeline } from "./scheduler/filters.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
-import { keepRoomFrom, PinnedPlacer } from "./data/index.ts";
 import { schedulePass } from "./scheduler/pass.ts";
 import { book, type Placed } from "./scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isOnNode, isOver, slotOf, stateOf } from "../common/tasks.ts";
-import { allPins } from "./data/pins/records.ts";
 import { withSlotRecords } from "./migrations/slots.ts";
+import { storedInputs } from "./volumes/slot-volumes.ts";
 
 /** A planned task and the task that it replaces. */
 interface PlannedTask {
@@ -65,17 +65,16 @@ const siteOf = (service: Service, view: Reader, nodes: NodeSet, placer: PinnedPl
 });
 
 export function previewService(service: Service, stored: Reader, clock: Clock): Preview {
-  const view = withSlotRecords(stored, clock.now());
+  const view = scratchOver(withSlotRecords(stored, clock.now()));
   const rollback = service.updateStatus !== undefined;
   const config = rollback ? service.spec?.rollback : service.spec?.update;
   const startFirst = config?.order === UpdateConfig_UpdateOrder.START_FIRST && !needsSingleWriter(service);
   const pace = { parallelism: Number(config ? config.parallelism : 1n), startFirst };
   const before = view.get("service", service.id) ?? service;
-  const pins = pinsAfterUpdate(view, before, service);
-  const inputs = inputsOf(service, view, clock);
   // The same update may pin the service.
-  const plan = planOf({ ...inputs, volumes: slotVolumes(service, view, () => pins) }, new Set(), pins);
-  const placer = new PinnedPlacer(view, pins);
+  updatePins(view, before, service);
+  const plan = planOf(inputsOf(service, view, clock));
+  const placer = new PinnedPlacer(view);
   const isUnchanged = plan.wishes.length === 0 && plan.gone.length === 0;
   // The update may free room for the tasks of any service, or end the wait of its own.
   const pending = (isUnchanged ? view.tasksOfService(service.id) : view.all("task")).filter(awaitsNode);
@@ -165,23 +164,10 @@ function pendingStarts(
   { view, nodes, placer, clock }: { view: Reader; nodes: NodeSet; placer: PinnedPlacer; clock: Clock },
 ): PreviewStep[] {
   if (pending.length === 0) return [];
-  const now = clock.steady();
-  const needsNoRoom = new Set(decided);
-  const placements = schedulePass(
-    pending.filter(({ id }) => !decided.has(id)),
-    {
-      view,
-      nodes,
-      keepRoomFrom: (tasks) => keepRoomFrom(tasks, nodes, needsNoRoom, view, now),
-      place: (groups, all) => {
-        const results = groups.flatMap((tasks) => placer.placeAll(tasks, all, now));
-        for (const { unplaced, awaitsData } of results)
-          if (awaitsData) for (const { id } of unplaced) needsNoRoom.add(id);
-        return results;
-      },
-      refuse: () => {},
-    },
-  );
+  // No room is kept for the tasks that the change replaces.
+  for (const id of decided) placer.awaitingData.add(id);
+  const due = pending.filter(({ id }) => !decided.has(id));
+  const placements = schedulePass(due, { view, nodes, rules: placer, now: clock.steady(), refuse: () => {} });
   return placements.map(({ task, nodeId: to }) => {
     decided.add(task.id);
     const warning = moveWarning(task, to, view);
@@ -207,7 +193,7 @@ interface Plan {
 }
 
 /** `evicted` are the tasks that the constraint enforcer would stop. */
-function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set(), pins?: readonly VolumePin[]): Plan {
+function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set()): Plan {
   const { service, view } = world;
   const tasks = view.tasksOfService(service.id);
   const stopOf = (task: Task) => (evicted.has(task) ? requestedStop(task, "eviction") : ownStop(task, world));
@@ -232,7 +218,7 @@ function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set(
   const touched = new Set([...replaced, ...gone.map(({ id }) => id)]);
   const waiting = slots.flatMap((slot) => {
     const task = isOccupied(slot) ? slot.current : slot.tasks.at(-1);
-    const wait = slot.update === "waiting" && task && dataWait(task, { ...world, pins: () => pins ?? allPins(view) });
+    const wait = slot.update === "waiting" && task && dataWait(task, pinInputs(service, view));
     return wait ? { task: `${nameOf(service)}.${slot.key}`, reason: exclusionText(wait) } : [];
   });
   return {
@@ -367,6 +353,7 @@ function withObject(view: Reader, itsKind: "node" | "service", changed: Node | S
     tasksOfService: (id) => view.tasksOfService(id),
     tasksOfNode: (id) => view.tasksOfNode(id),
     slotsOfService: (id) => view.slotsOfService(id),
+    pinRecordsOfService: (name) => view.pinRecordsOfService(name),
   };
 }
 

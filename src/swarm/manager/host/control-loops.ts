@@ -7,7 +7,9 @@ import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import { Allocator } from "../deciding/allocator/allocator.ts";
 import { RestoreReconciler } from "../deciding/allocator/restore.ts";
-import { watchEarlierReports } from "../deciding/data/pins/earlier-reports.ts";
+import { watchEarlierReports } from "../deciding/volumes/pins/earlier-reports.ts";
+import { PinnedPlacer } from "../deciding/volumes/placement/placer.ts";
+import { DataScheduling } from "../deciding/volumes/placement/scheduling.ts";
 import { collectOneOffs } from "../serving/control/one-offs.ts";
 import { VersionCollector } from "../serving/control/versions.ts";
 import type { HasReported } from "../common/report-times.ts";
@@ -18,9 +20,9 @@ import { Reaper } from "../deciding/orchestrator/reaper.ts";
 import { Forecaster } from "../deciding/scheduler/forecast.ts";
 import { Scheduler } from "../deciding/scheduler/scheduler.ts";
 import type { NodeCallers } from "../../volumes/volume-search.ts";
-import { watchHostnames } from "../deciding/data/pins/host-names.ts";
-import { EmptyGroups } from "../deciding/data/placement/empty-groups.ts";
-import { LateAnswers } from "../deciding/data/placement/late-answers.ts";
+import { watchHostnames } from "../deciding/volumes/pins/host-names.ts";
+import { EmptyGroups } from "../deciding/volumes/placement/empty-groups.ts";
+import { LateAnswers } from "../deciding/volumes/placement/late-answers.ts";
 import { startMigrator } from "../deciding/migrations/migrator.ts";
 
 export interface ControlLoops {
@@ -46,11 +48,12 @@ export function startControlLoops(
   const forecaster: Forecaster = new Forecaster(
     () => scheduler.nodes,
     () => scheduler.pendingTasks,
+    (view) => new PinnedPlacer(view),
   );
   // Created in the order of a task's life cycle, which is the order in which simultaneous ticks run.
   const orchestrator = new Orchestrator(store, clusterId, clock, log, forecaster, fetchImage, checkStart, hasReported);
   const allocator = new Allocator(store, clusterId, clock, log);
-  const scheduler = new Scheduler(store, clock, log, callers);
+  const scheduler = new Scheduler(store, clock, log, (retry) => new DataScheduling(store, clock, callers, retry));
   const loops = [
     startMigrator(store, clock, log),
     orchestrator,

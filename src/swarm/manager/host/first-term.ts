@@ -1,7 +1,7 @@
 /** The writes that a new, upgraded, restored or force-recreated swarm needs before its first leadership term. */
 import { existsSync, rmSync } from "node:fs";
 import type { ObjectStore } from "../../store/store.ts";
-import { markRestored } from "../deciding/allocator/holdings.ts";
+import { markRestored } from "../deciding/restored.ts";
 import { createFirstObjects } from "../membership/bootstrap.ts";
 import { forgetOtherManagers } from "../membership/leadership/force-new.ts";
 import { migrateBeforeTerm } from "../deciding/migrations/migrator.ts";

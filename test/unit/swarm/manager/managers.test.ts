@@ -154,6 +154,7 @@ test("only a Skein engine is promoted; the last manager and the quorum stay", ()
     tasksOfService: () => [],
     tasksOfNode: () => [],
     slotsOfService: () => [],
+    pinRecordsOfService: () => [],
   });
   const [a, b, c] = [node("a", MANAGER), node("b", MANAGER), node("c", MANAGER, MANAGER, false)];
   assert.throws(() => checkDemotable(a, view([a])), /last manager/);

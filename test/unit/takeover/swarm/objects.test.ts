@@ -27,7 +27,7 @@ import {
   UpdateStatus_UpdateState,
   VersionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { announceDefaultPins } from "../../../../src/swarm/manager/deciding/data/pins/announcement.ts";
+import { announceDefaultPins } from "../../../../src/swarm/manager/deciding/volumes/pins/announcement.ts";
 import { unlockKeyOf } from "../../../../src/swarm/manager/membership/keys/autolock.ts";
 import { newTask } from "../../../../src/swarm/manager/deciding/plan/tasks/task.ts";
 import { containerOf } from "../../../../src/swarm/specs/image-pin.ts";

@@ -16,23 +16,17 @@ import {
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
-import { isOver, stateOf, isSkeinNode } from "../../common/tasks.ts";
-import { doubtCopies } from "../data/copies/follow.ts";
-import { doubtMoves } from "../records/move.ts";
+import { isOver, isSkeinNode, stateOf } from "../../common/tasks.ts";
 import { hasRequestedVni, vnisOf } from "./drivers.ts";
 import { isDead } from "./state.ts";
-import { doubtRuns } from "../jobs/transitions.ts";
 
 /**
  * A restore skips a random number of VNIs in this range, so that two restores of one backup do not use the same ones.
  */
 const skippedVnis = { min: 10_000, max: 100_000 };
 
-/** The first write to a restored store. `random` is from 0 to 1. */
-export function markRestored(tx: Transaction, random: number, wall: number): void {
-  doubtMoves(tx);
-  doubtCopies(tx, wall);
-  doubtRuns(tx);
+/** Makes the allocator of a restored store wait for what the nodes hold. `random` is from 0 to 1. */
+export function doubtAllocations(tx: Transaction, random: number): void {
   for (const node of tx.all("node")) {
     const holdings = create(HoldingsSchema, { awaited: isSkeinNode(node), networks: node.holdings?.networks ?? [] });
     tx.update("node", { ...node, holdings });

@@ -17,9 +17,9 @@ import type { Reader } from "../../../store/memory.ts";
 import { writtenStorage } from "../../../volumes/storage.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../../common/tasks.ts";
 import { modelTask } from "../records/pinned.ts";
-import { knownMount } from "../data/writers/mounts.ts";
-import { describesMount } from "../data/writers/servers.ts";
-import { writingVersion } from "../data/writers/waits.ts";
+import { knownMount } from "../volumes/writers/mounts.ts";
+import { describesMount } from "../volumes/writers/servers.ts";
+import { writingVersion } from "../volumes/writers/waits.ts";
 import type { MigrationWrite } from "./types.ts";
 
 const dethroned = (mount: PinnedMount): PinnedMount[] => {

@@ -13,7 +13,7 @@ import { type OrchestratorInputs, stateSince } from "../plan/inputs.ts";
 import { emptySlotRecord, lastHolder, placeKey, isEmptySlotRecord } from "../records/slot.ts";
 import { isRestartOf } from "../plan/slots/starts.ts";
 import type { Reader } from "../../../store/memory.ts";
-import { storedInputs } from "../data/slot-volumes.ts";
+import { storedInputs } from "../volumes/slot-volumes.ts";
 import { isUpdateUnderWay } from "../records/update-status.ts";
 import { readSlots } from "../plan/slots/scaling.ts";
 import type { Slot } from "../plan/slots/slot.ts";
@@ -50,6 +50,7 @@ const withRecords = (view: Reader, recordsOf: (serviceId: string) => Map<string,
   byName: (kind, name) => view.byName(kind, name),
   tasksOfService: (id) => view.tasksOfService(id),
   tasksOfNode: (id) => view.tasksOfNode(id),
+  pinRecordsOfService: (name) => view.pinRecordsOfService(name),
   slotsOfService: (id) => [...recordsOf(id).values()],
 });
 

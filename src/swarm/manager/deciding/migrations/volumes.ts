@@ -13,15 +13,12 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
-import { pinnedAt } from "../data/copies/follow.ts";
-import { isHeldPin } from "../data/moves/access-site.ts";
-import { changedReaders } from "../data/pins/groups.ts";
-import { withSlotsPinned } from "../data/pins/in-place.ts";
-import { placeOfPin } from "../data/pins/pins.ts";
-import { pinRecordOf } from "../data/pins/records.ts";
-import { listedPrograms } from "../data/pins/writer-lists.ts";
+import { changedReaders } from "../volumes/pins/groups.ts";
+import { withSlotsPinned } from "../volumes/pins/in-place.ts";
+import { listedPrograms } from "../volumes/pins/writer-lists.ts";
 import { allMoves, slotKey } from "../records/move.ts";
 import { modelTask, plainVolumes, slotModels, stays, staysByDefault } from "../records/pinned.ts";
+import { isHeldPin, pinAfter, pinRecordOf, placeOfPin } from "../records/volume.ts";
 import { withListedWriters } from "./databases.ts";
 import { isOnNode, isScaledToZero } from "../../common/tasks.ts";
 import type { MigrationWrite } from "./types.ts";
@@ -47,7 +44,7 @@ function afterUnpinnedMove(pin: VolumePin, { id }: Service, view: Reader): Volum
       volumes.includes(pin.source) &&
       unplacedSlots.includes(slotKey({ serviceId: id, slot: pin.slot })),
   );
-  return move ? pinnedAt(pin, move.targetNodeId, move.targetName) : pin;
+  return move ? pinAfter.arrival(pin, move.targetNodeId, move.targetName) : pin;
 }
 
 /** Earlier pins of a service that has had none in force are stale, unless they are where it serves or wait for a restore. */

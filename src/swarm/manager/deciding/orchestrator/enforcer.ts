@@ -11,7 +11,7 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import { isStateful } from "../../../volumes/storage.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
-import { dataWait, evict, pinInputs } from "../data/planning.ts";
+import { dataWait, evict, pinInputs } from "../volumes/index.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
 import { constraintsOf, meets } from "../records/constraints.ts";
 import { HeldResources, stillHas } from "../scheduler/generic.ts";

@@ -13,7 +13,7 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { isAccessTask } from "../../../volumes/access.ts";
 import { rollbackRefusal } from "../validation/rollback-refusal.ts";
-import { pinsChangedBy, slotVolumes, storeWithPins } from "../data/planning.ts";
+import { slotVolumes, storeWithPins } from "../volumes/index.ts";
 import { stays } from "../records/pinned.ts";
 import type { HasReported } from "../../common/report-times.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
@@ -116,7 +116,7 @@ export class Orchestrator {
         this.#dirty.add(object.id);
         if (action !== "update" || old?.specVersion?.index !== object.specVersion?.index)
           this.#burst.record(object.id, this.#clock.steady());
-      } else if (pinsChangedBy(change)) affectsPins = true;
+      } else if (change.kind === "pin") affectsPins = true;
       else if (change.kind === "task") {
         if (change.object.serviceId && this.#taskMatters(change)) this.#dirty.add(change.object.serviceId);
       } else if (

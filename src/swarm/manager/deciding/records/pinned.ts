@@ -119,20 +119,23 @@ export const staysByDefault = (service: Service): boolean => pinnedBy(service).i
 export const staysByRequest = (service: Service): boolean => stays(service) && !staysByDefault(service);
 
 /**
- * The service as it places this task. A release that mounts nothing to pin ends the pin, but a task of the earlier version
- * still needs its data.
+ * Whether the task must run where its data is. A release that mounts nothing to pin ends the service's pin, but a task of
+ * the earlier version still needs its data.
  */
-export function serviceForTask(task: Task, service: Service): Service {
-  if (stays(service) || !service.spec) return service;
-  if (!writesPlainVolume(task, service) && localDirectories(task, service).length === 0) return service;
-  const earlier = { ...service, spec: { ...service.spec, task: task.spec } };
-  return stays(earlier) ? earlier : service;
+export function taskStays(task: Task, service: Service): boolean {
+  if (stays(service)) return true;
+  const hasData = writesPlainVolume(task, service) || localDirectories(task, service).length > 0;
+  return hasData && canBePinned(service) && !isPinTurnedOff(service);
 }
 
-/** The task's storage that the service's pin covers. The task may be of an earlier version. */
+/** The first replica of the version that decides about the task's group and its fellow replicas. */
+export const pinnedModel = (task: Task, service: Service): Task =>
+  stays(service) ? modelTask(service) : { ...modelTask(service), spec: task.spec };
+
+/** The task's storage that a pin covers. The task may be of an earlier version. */
 export function coveredStorage(task: Task, service: Service): TaskStorage[] {
-  if (!stays(service)) return [];
-  if (!staysByDefault(service)) return pinnableStorageOf(task);
+  if (!taskStays(task, service)) return [];
+  if (staysByRequest(service)) return pinnableStorageOf(task);
   // A directory forms no group, so it does not pin the volumes that the service only reads.
   const volumes = hasPinnedVolumes(service) || writesPlainVolume(task, service) ? plainVolumes(task, service) : [];
   return [...volumes, ...localDirectories(task, service)];
@@ -140,7 +143,7 @@ export function coveredStorage(task: Task, service: Service): TaskStorage[] {
 
 /** The directories without a database that the default pin covers. They yield to a volume, and to a move. */
 export const looseDirectories = (task: Task, service: Service): string[] =>
-  (staysByDefault(service) ? localDirectories(task, service) : []).flatMap((storage) =>
+  (taskStays(task, service) && !staysByRequest(service) ? localDirectories(task, service) : []).flatMap((storage) =>
     service.databaseDirectories.includes(directoryKey(storage)) ? [] : storage.source,
   );
 
@@ -162,8 +165,8 @@ export function mustWriteAlone(task: Task, service: Service): boolean {
 export const needsSingleWriter = (service: Service): boolean =>
   mustWriteAlone(modelTask(service), service) || keepsVolumes(service);
 
-/** What the task writes to on its node without a pin. */
+/** What the task writes to on its node without a pin of its service. */
 export function uncoveredStorage(task: Task, service: Service): TaskStorage[] {
-  const covered = coveredStorage(task, service).map(({ source }) => source);
+  const covered = stays(service) ? coveredStorage(task, service).map(({ source }) => source) : [];
   return nodeStorageOf(task).filter(({ source, writable }) => writable && !covered.includes(source));
 }

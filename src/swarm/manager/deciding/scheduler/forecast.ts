@@ -6,12 +6,12 @@ import { create } from "@bufbuild/protobuf";
 import { NetworkAttachmentSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../../store/memory.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
-import { PinnedPlacer } from "../data/index.ts";
 import { asShutDown } from "../records/slot.ts";
 import { isDesiredRunning } from "../../common/tasks.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeInfo, NodeSet } from "./nodes.ts";
 import { book, type Placed } from "./place.ts";
+import type { PassRules } from "./rules.ts";
 
 /** Subtracted from the task count of a previously chosen node, so that it wins ties. It exceeds any real count. */
 const CHOSEN_BONUS = 1_000_000;
@@ -40,12 +40,14 @@ export type Forecast = ReadonlyMap<Task, string>;
 export class Forecaster {
   readonly #nodes: () => NodeSet;
   readonly #pending: () => readonly Task[];
+  readonly #rulesOf: (view: Reader) => PassRules;
   /** Each service's last forecast. */
   readonly #expected = new Map<string, { readonly from: string; readonly to: string }[]>();
   /** By node ID, the net change in the number of tasks that all forecasts together predict. */
   readonly #growth = new Map<string, number>();
 
-  constructor(nodes: () => NodeSet, pending: () => readonly Task[]) {
+  constructor(nodes: () => NodeSet, pending: () => readonly Task[], rulesOf: (view: Reader) => PassRules) {
+    this.#rulesOf = rulesOf;
     this.#pending = pending;
     this.#nodes = nodes;
   }
@@ -54,7 +56,7 @@ export class Forecaster {
   predict(service: Service, rounds: readonly (readonly PlannedReplacement[])[], view: Reader, now: number): Forecast {
     const chosen = new Set(this.#expected.get(service.id)?.map(({ to }) => to));
     this.forget(service.id);
-    using trial = new Trial(service, this.#nodes(), view, now);
+    using trial = new Trial(service, this.#nodes(), this.#rulesOf(view), view, now);
     trial.finishHandovers(this.#pending());
     for (const [nodeId, growth] of this.#growth) trial.addToTotal(nodeId, growth);
     for (const nodeId of chosen) trial.addToTotal(nodeId, -CHOSEN_BONUS);
@@ -77,12 +79,12 @@ export class Forecaster {
     view: Reader,
     now: number,
   ): Map<Planned, PlacementRefusal> {
-    using vacated = new Trial(service, this.#nodes(), view, now);
+    using vacated = new Trial(service, this.#nodes(), this.#rulesOf(view), view, now);
     vacated.finishHandovers(this.#pending());
     for (const task of leaving) vacated.change(task, undefined);
     const refusals = new Map<Planned, PlacementRefusal>();
     for (const replacement of replacements) {
-      using trial = new Trial(service, this.#nodes(), view, now);
+      using trial = new Trial(service, this.#nodes(), this.#rulesOf(view), view, now);
       trial.replace([replacement]);
       const refusal = trial.refused.get(replacement.task.id);
       if (refusal && !trial.placed.has(replacement.task)) refusals.set(replacement, refusal);
@@ -114,13 +116,13 @@ class Trial implements Disposable {
   readonly refused = new Map<string, PlacementRefusal>();
   readonly #undo = new DisposableStack();
   readonly #nodes: NodeSet;
-  readonly #placer: PinnedPlacer;
+  readonly #rules: PassRules;
   readonly #networks: Task["networks"];
   readonly #now: number;
 
-  constructor(service: Service, nodes: NodeSet, view: Reader, now: number) {
+  constructor(service: Service, nodes: NodeSet, rules: PassRules, view: Reader, now: number) {
     this.#nodes = nodes;
-    this.#placer = new PinnedPlacer(view);
+    this.#rules = rules;
     this.#now = now;
     const ingress = hasIngressPort(service) ? view.all("network").filter(({ spec }) => spec?.ingress) : [];
     const attached = attachmentConfigs(service).flatMap(({ target }) => view.get("network", target) ?? []);
@@ -196,7 +198,7 @@ class Trial implements Disposable {
       else this.refused.set(task.id, { explanation: pipeline.explain(), cause: pipeline.cause() });
     }
     const allocated = [...free.values()].map((task) => this.#allocated(task));
-    for (const { placements, unplaced, ...refusal } of this.#placer.placeAll(allocated, all, this.#now)) {
+    for (const { placements, unplaced, ...refusal } of this.#rules.placeAll(allocated, all, this.#now)) {
       for (const { id } of unplaced) this.refused.set(id, refusal);
       for (const { task, nodeId } of placements) {
         this.placed.set(free.get(task.id) ?? task, nodeId);

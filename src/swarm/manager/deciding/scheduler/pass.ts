@@ -5,24 +5,22 @@ import { pushAll } from "../../../../base/collections/list.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { nodeNameOf, stoppedText } from "../../../status/names.ts";
 import type { Reader } from "../../../store/memory.ts";
-import { hasPrecedence, isPlacedByPins, type PinnedPlacement, volumeHoldOn } from "../data/index.ts";
 import { followsDataTo } from "../records/predecessor.ts";
 import { isDesiredRunning, isInvalid } from "../../common/tasks.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeInfo, NodeSet } from "./nodes.ts";
 import { book, type Placement } from "./place.ts";
 import { hasFreedPlace } from "./precedence.ts";
+import type { PassRules } from "./rules.ts";
 
-export type Decision = Placement & { readonly message: string; readonly remarks?: PinnedPlacement["remarks"] };
+export type Decision = Placement & { readonly message: string };
 export type Refuse = (task: Task, reason: string, cause?: string) => void;
 
 interface PassInputs {
   readonly view: Reader;
   readonly nodes: NodeSet;
-  /** Keeps the pinned slots' room from these tasks, until the result is disposed. */
-  readonly keepRoomFrom: (tasks: readonly Task[]) => Disposable;
-  /** Places each group of tasks that have no node yet. */
-  readonly place: (groups: readonly Task[][], all: NodeInfo[]) => PinnedPlacement[];
+  readonly rules: PassRules;
+  readonly now: number;
   readonly refuse: Refuse;
 }
 
@@ -31,30 +29,34 @@ export const serviceHold = (service: Service | undefined) =>
   service?.stopped ? stoppedText : (service?.startHold ?? "");
 
 export function schedulePass(due: Task[], inputs: PassInputs): Decision[] {
-  const { view } = inputs;
+  const { view, nodes, rules, now } = inputs;
   const holdOf = (task: Task) => serviceHold(view.get("service", task.serviceId));
   const [held, tasks] = split(due, (task) => holdOf(task) !== "");
   for (const task of held) inputs.refuse(task, holdOf(task));
-  const [first, others] = split(tasks, (task) => hasPrecedence(task, view));
+  const [first, others] = split(tasks, (task) => rules.hasPrecedence(task));
   const placements = placeTogether(first, inputs);
-  using _room = inputs.keepRoomFrom(others);
+  using _room = rules.keepRoomFrom(others, nodes, now);
   return placements.concat(placeTogether(others, inputs));
 }
 
-function placeTogether(tasks: Task[], { view, nodes, place, refuse }: PassInputs): Decision[] {
+function placeTogether(tasks: Task[], { view, nodes, rules, now, refuse }: PassInputs): Decision[] {
   if (tasks.length === 0) return [];
   const placements: Decision[] = [];
-  const [preassigned, free] = split(tasks, (task) => task.nodeId !== "" || hasPreference(task, view));
+  const hasPreference = (task: Task) =>
+    task.preferredNodeId !== "" &&
+    view.get("service", task.serviceId) !== undefined &&
+    !rules.overridesPreference(task);
+  const [preassigned, free] = split(tasks, (task) => task.nodeId !== "" || hasPreference(task));
   const all = nodes.all();
   for (const task of preassigned) {
     const info = nodes.get(task.nodeId || task.preferredNodeId);
     const pipeline = new FilterPipeline(task, all);
-    const hold = info && volumeHoldOn(view, task, info.node.id);
+    const hold = info && rules.holdOn(task, info.node.id);
     if (info && !hold && pipeline.check(info)) {
       const message = "scheduler confirmed task can run on preassigned node";
       placements.push({ ...book(task, info), message });
     } else if (task.nodeId === "" && !(info && awaitsVacancy(task, info))) free.push(task);
-    else if (hold) refuse(task, hold.reason);
+    else if (hold) refuse(task, hold);
     else if (info && task.nodeId === "")
       refuse(task, `waiting for an earlier task to stop on node ${nodeNameOf(info.node)}`);
     else refuse(task, pipeline.explain(), pipeline.cause());
@@ -65,19 +67,14 @@ function placeTogether(tasks: Task[], { view, nodes, place, refuse }: PassInputs
       : task.id,
   );
   const message = "scheduler assigned task to node";
-  for (const placed of place([...groups.values()], all)) {
+  for (const placed of [...groups.values()].flatMap((group) => rules.placeAll(group, all, now))) {
     pushAll(
       placements,
-      placed.placements.map((placement) => ({ ...placement, message, remarks: placed.remarks })),
+      placed.placements.map((placement) => ({ ...placement, message })),
     );
     for (const task of placed.unplaced) refuse(task, placed.explanation, placed.cause);
   }
   return placements;
-}
-
-function hasPreference(task: Task, view: Reader): boolean {
-  const service = task.preferredNodeId !== "" && view.get("service", task.serviceId);
-  return Boolean(service && !isPlacedByPins(task, service));
 }
 
 /**

@@ -7,14 +7,12 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import { isStateful } from "../../../volumes/storage.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
-import { assignWithData, DataScheduling } from "../data/index.ts";
-import { moveWarning } from "../data/planning.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
 import { isDesiredRunning, isOnNode } from "../../common/tasks.ts";
 import { NodeSet } from "./nodes.ts";
 import { type Decision, type Refuse, schedulePass, serviceHold } from "./pass.ts";
 import { yieldingTasks } from "./precedence.ts";
-import type { NodeCallers } from "../../../volumes/volume-search.ts";
+import type { SchedulingRules } from "./rules.ts";
 
 /**
  * Free resources change with every task that starts or stops. Each pass updates the amounts in the errors of this many
@@ -38,10 +36,16 @@ export class Scheduler {
   /** Set when a node or its tasks have changed since all pending tasks were last tried. */
   #retryAll = true;
   #nodes: NodeSet;
-  readonly #data: DataScheduling;
+  readonly #rules: SchedulingRules;
 
-  constructor(store: ObjectStore, clock: Clock, log: Logger, callers?: NodeCallers) {
-    this.#data = new DataScheduling(store, clock, callers, (taskId) => {
+  /** With `retry`, the rules make the scheduler try a pending task again. */
+  constructor(
+    store: ObjectStore,
+    clock: Clock,
+    log: Logger,
+    rulesOf: (retry: (taskId: string) => void) => SchedulingRules,
+  ) {
+    this.#rules = rulesOf((taskId) => {
       this.#untried.add(taskId);
       this.#loop.mark();
     });
@@ -76,7 +80,7 @@ export class Scheduler {
 
   close(): void {
     this.#stopWatching();
-    this.#data.close();
+    this.#rules.close();
     this.#loop.close();
   }
 
@@ -89,13 +93,13 @@ export class Scheduler {
       const { id } = change.object;
       if (change.action === "remove" || !isWaiting(change.object)) {
         this.#waiting.delete(id);
-        this.#data.forget(id);
+        this.#rules.forget(id);
       } else if (!this.#waiting.has(id) || change.old?.desiredState !== change.object.desiredState) {
         this.#waiting.set(id, {});
         this.#untried.add(id);
       }
     }
-    if (this.#data.observe(changes)) this.#retryAll = true;
+    if (this.#rules.observe(changes)) this.#retryAll = true;
     if (this.#untried.size > 0 || (this.#retryAll && this.#waiting.size > 0)) this.#loop.mark();
   }
 
@@ -126,15 +130,11 @@ export class Scheduler {
       if (status?.err === reason) return;
       if (!isSameCause || newAmounts++ < MAX_NEW_AMOUNTS) reasons.set(id, reason);
     };
-    const placements = schedulePass(this.#data.beginPass(this.#due()), {
-      view: this.#store.view,
-      nodes: this.#nodes,
-      keepRoomFrom: (tasks) => this.#data.keepRoomFrom(tasks, this.#nodes, now),
-      place: (groups, all) => this.#data.place(groups, all, now),
-      refuse,
-    });
+    const placements = this.#rules.runPass(this.#due(), (due, rules) =>
+      schedulePass(due, { view: this.#store.view, nodes: this.#nodes, rules, now, refuse }),
+    );
     await this.#write(placements, reasons);
-    await this.#data.finishPass();
+    await this.#rules.finishPass();
   }
 
   async #write(placements: Decision[], reasons: Map<string, string>): Promise<void> {
@@ -142,20 +142,20 @@ export class Scheduler {
     let lost = false;
     const slotOf = slotReader(this.#store.view);
     await Promise.all([
-      this.#store.batch(placements, (tx, { task: { id }, nodeId, generic, message, remarks }) => {
+      this.#store.batch(placements, (tx, { task: { id }, nodeId, generic, message }) => {
         const task = tx.get("task", id);
         const node = tx.get("node", nodeId);
         const isDue = task && node && isWaiting(task) && !tx.get("service", task.serviceId)?.stopped;
-        const pinned = isDue && assignWithData(tx, task, node, this.#clock.now(), remarks);
-        if (!task?.status || !pinned) {
+        const fields = isDue && this.#rules.assign(tx, task, node);
+        if (!task?.status || !fields) {
           lost = true;
           return;
         }
         const status = { ...task.status, state: TaskState.ASSIGNED, message, err: "", timestamp };
         tx.update("task", {
           ...task,
-          ...pinned,
-          ...(task.nodeId === "" && isStateful(task) && handover(task, nodeId, slotOf(task), tx)),
+          ...fields,
+          ...(awaitsPredecessor(task, nodeId, slotOf) && { desiredState: TaskState.READY }),
           nodeId,
           status,
           assignedGenericResources: [...generic],
@@ -187,17 +187,12 @@ function slotReader(view: Reader): (task: Task) => Task[] {
 }
 
 /**
- * The fields that a stateful task derives from its slot's history. A task that was pending when its predecessor's node
- * returned goes back to READY, because Docker's agents would start it while the old one runs. No node has seen its
- * desired state yet, so lowering it is safe.
+ * A stateful task that was pending when its predecessor's node returned goes back to READY, because Docker's agents would
+ * start it while the old one runs. No node has seen its desired state yet, so lowering it is safe.
  */
-function handover(task: Task, nodeId: string, slot: readonly Task[], view: Reader): Partial<Task> {
-  const mustWait =
-    task.desiredState === TaskState.RUNNING &&
-    !task.startFirst &&
-    slot.some((other) => other.nodeId === nodeId && isOnNode(other) && !isDesiredRunning(other));
-  return {
-    volumeWarning: moveWarning(task, nodeId, view),
-    ...(mustWait && { desiredState: TaskState.READY }),
-  };
-}
+const awaitsPredecessor = (task: Task, nodeId: string, slotOf: (task: Task) => Task[]): boolean =>
+  task.nodeId === "" &&
+  task.desiredState === TaskState.RUNNING &&
+  !task.startFirst &&
+  isStateful(task) &&
+  slotOf(task).some((other) => other.nodeId === nodeId && isOnNode(other) && !isDesiredRunning(other));

@@ -33,7 +33,7 @@ import { hasFeature } from "../../../specs/features.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { isGone, reportsCopies } from "../../../volumes/copies.ts";
 import type { CopyReport, PassStatus, UnfinishedTransfer } from "../../../volumes/transfers.ts";
-import { isProven } from "../data/planning.ts";
+import { isProven } from "../records/proofs.ts";
 
 const MAX_COPIES = 5_000;
 /** A node with many plugins and labels sends a few thousand bytes. */

@@ -44,10 +44,10 @@ import { driverName, isAllocated, isKnownDriver, isNodeLocal, VNI_OPTION } from 
 import { isIpv6Config } from "../allocator/ipv6.ts";
 import { isIngressPort } from "../allocator/plan.ts";
 import type { AllocatorState } from "../allocator/state.ts";
-import { accessProblem } from "../data/index.ts";
 import { durationMs, PREDEFINED_LABEL } from "../../common/defaults.ts";
 import { scheduleProblem } from "../jobs/check.ts";
 import { hasNoReplicas, keepsRun, specsInUse } from "../jobs/record.ts";
+import { accessProblem } from "./access.ts";
 import { limitProblem } from "./limits.ts";
 import { encryptionNames, noCapableNode, requiredEncryptionOf } from "../overlay/encryption.ts";
 import { parseConstraints } from "../records/constraints.ts";

@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { NodeRole, NodeStatus_State, NodeStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import type { ObjectStore } from "../../../store/store.ts";
-import { doubtCopies } from "../../deciding/data/copies/follow.ts";
+import { doubtCopies } from "../../deciding/volumes/copies/follow.ts";
 import { doubtMoves } from "../../deciding/records/move.ts";
 
 export async function forgetOtherManagers(store: ObjectStore, self: string, wall: number): Promise<void> {

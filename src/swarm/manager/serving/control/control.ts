@@ -45,15 +45,16 @@ import {
   dropLeftoverPins,
   incomingTasks,
   removeServiceWithData,
+  slotVolumes,
+  storedInputs,
   storeNewService,
   writeService,
-} from "../../deciding/data/index.ts";
+} from "../../deciding/volumes/index.ts";
 import { generatesUnlockKey, unlockKeyOf } from "../../membership/keys/autolock.ts";
 import { rotationsDue } from "../../membership/keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
 import { nextRollout, rolloutAfterDeploy } from "../../deciding/records/rollout.ts";
 import { rollbackTargetAfter, rolledBack } from "../../deciding/plan/rollouts/rollback-target.ts";
-import { slotVolumes, storedInputs } from "../../deciding/data/planning.ts";
 import { readSlots } from "../../deciding/plan/slots/scaling.ts";
 import { isUpdatePaused } from "../../deciding/records/update-status.ts";
 import { endTask } from "../../deciding/plan/slots/stops.ts";

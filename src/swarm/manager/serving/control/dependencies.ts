@@ -22,7 +22,7 @@ import type { ObjectOf } from "../../../store/objects.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import type { ControlApi } from "../../../types.ts";
-import { tasksKeptWithData } from "../../deciding/data/planning.ts";
+import { tasksKeptWithData } from "../../deciding/volumes/index.ts";
 import { dependenciesOf } from "../../common/tasks.ts";
 import { specsInUse } from "../../deciding/jobs/record.ts";
 import { outOfSequence, rpcError } from "../../common/errors.ts";

@@ -16,7 +16,7 @@ import { accessOf } from "../../../volumes/access.ts";
 import { currentRun, jobFactsOf } from "../../deciding/jobs/outcome.ts";
 import { hasNoReplicas, isRunActive, scheduleOf } from "../../deciding/jobs/record.ts";
 import { runJob } from "../../deciding/jobs/transitions.ts";
-import { evict, storedInputs } from "../../deciding/data/planning.ts";
+import { evict, storedInputs } from "../../deciding/volumes/index.ts";
 import { STOPPED_ON_REQUEST } from "../../deciding/plan/slots/stops.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../../common/tasks.ts";
 import { setStopTimeout, startFinishedSlots } from "../../deciding/plan/requests.ts";

@@ -26,7 +26,7 @@ import { sleep } from "../../../../base/time/clock.ts";
 import { REMOVAL_KEY_BYTES } from "../../../ca/removal-proof.ts";
 import { removalRefusal } from "../../../status/removal.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
-import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../../deciding/data/index.ts";
+import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../../deciding/volumes/index.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../../common/defaults.ts";
 import { endTask } from "../../deciding/plan/slots/stops.ts";
 import { concernsWireguard, wireguardHosts } from "../../deciding/overlay/wireguard.ts";
@@ -451,7 +451,11 @@ export class Dispatcher {
               feed.mark();
             }
           }
-          for (const nodeId of nodesWithPinsOf(change.object, this.#store.view))
+          for (const nodeId of nodesWithPinsOf(
+            change.object,
+            change.action === "update" ? change.old : undefined,
+            this.#store.view,
+          ))
             for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
           break;
         case "pin":

@@ -17,7 +17,7 @@ import type { Logger } from "../../../../base/log.ts";
 import { type Clock, sleep } from "../../../../base/time/clock.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
-import { recordTaskStatus } from "../../deciding/data/index.ts";
+import { recordTaskStatus } from "../../deciding/volumes/index.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
 import { withWireguardTimes } from "../../deciding/overlay/wireguard.ts";
 

@@ -1,6 +1,6 @@
 /** Allocation after a restore: the wait for the nodes' holdings, and conflicts with those that arrive late. */
 import assert from "node:assert/strict";
-import { type TestContext, test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { ClusterSchema, HeldNetworkSchema, HoldingsSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NetworkSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
@@ -10,8 +10,9 @@ import { heldNetworks } from "../../../../../../src/engine/swarm/held-networks.t
 import { HoldingsReporter } from "../../../../../../src/swarm/agent/holdings.ts";
 import { conflictWarnings } from "../../../../../../src/swarm/manager/deciding/allocator/conflicts.ts";
 import { VNI_OPTION, vnisOf } from "../../../../../../src/swarm/manager/deciding/allocator/drivers.ts";
-import { markRestored, wasRestored } from "../../../../../../src/swarm/manager/deciding/allocator/holdings.ts";
+import { wasRestored } from "../../../../../../src/swarm/manager/deciding/allocator/holdings.ts";
 import { managerPlugin } from "../../../../../../src/swarm/manager/common/tasks.ts";
+import { markRestored } from "../../../../../../src/swarm/manager/deciding/restored.ts";
 import { NodeRecords } from "../../../../../../src/swarm/manager/serving/dispatcher/node-records.ts";
 import { taskError } from "../../../../../../src/swarm/status/service-status.ts";
 import { createWorld, service } from "../../../support/world.ts";

@@ -1,6 +1,6 @@
 /** Runs of jobs, the label `skein.schedule`, and how both are reported. `sim/schedules` has a year of ticks. */
 import assert from "node:assert/strict";
-import { type TestContext, test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import {
   type Service,
@@ -20,11 +20,11 @@ import { serviceStates, swarmFindings } from "../../../../../../src/diagnostics/
 import { jobMetrics } from "../../../../../../src/diagnostics/metrics/jobs.ts";
 import { exposition } from "../../../../../../src/diagnostics/metrics/text.ts";
 import { volumeRecordsOf } from "../../../../../../src/diagnostics/rows/service-data.ts";
-import { markRestored } from "../../../../../../src/swarm/manager/deciding/allocator/holdings.ts";
 import { listJobs } from "../../../../../../src/swarm/manager/deciding/jobs/status.ts";
-import { failJob } from "../../../../../../src/swarm/manager/deciding/data/moves/access.ts";
+import { failJob } from "../../../../../../src/swarm/manager/deciding/volumes/moves/access.ts";
 import { writeMove } from "../../../../../../src/swarm/manager/deciding/records/move.ts";
 import { byAge } from "../../../../../../src/swarm/manager/common/tasks.ts";
+import { markRestored } from "../../../../../../src/swarm/manager/deciding/restored.ts";
 import { taskError } from "../../../../../../src/swarm/status/service-status.ts";
 import { swarmReturnFindings } from "../../../../../../src/takeover/swarm/check-return.ts";
 import { containerOf, swarmOf } from "../../../support/changes.ts";

@@ -7,9 +7,9 @@ import { ClusterSchema, NodeSchema, TaskSchema } from "#proto/docker/swarmkit/ob
 import { call, type EngineAddress, lines } from "../../../../../../src/base/engine-client.ts";
 import { connectionPair } from "../../../../../../src/base/net/connection-pair.ts";
 import { systemClock } from "../../../../../../src/base/time/clock.ts";
+import { isProven, withProof } from "../../../../../../src/swarm/manager/deciding/records/proofs.ts";
 import { validLogMessages } from "../../../../../../src/swarm/manager/deciding/validation/reports.ts";
 import { WriteBudget } from "../../../../../../src/swarm/manager/common/write-budget.ts";
-import { isProven, withProof } from "../../../../../../src/swarm/manager/deciding/data/copies/proofs.ts";
 import { ObjectTables } from "../../../../../../src/swarm/store/memory.ts";
 import { KnownCopies } from "../../../../../../src/swarm/volumes/copies.ts";
 

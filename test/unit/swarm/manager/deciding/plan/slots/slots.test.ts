@@ -5,7 +5,7 @@ import { durationFromMs, timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateConfig_FailureAction, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
-import { storedInputs } from "../../../../../../../src/swarm/manager/deciding/data/slot-volumes.ts";
+import { storedInputs } from "../../../../../../../src/swarm/manager/deciding/volumes/slot-volumes.ts";
 import { readSlots } from "../../../../../../../src/swarm/manager/deciding/plan/slots/scaling.ts";
 import { isUpdateWaiting } from "../../../../../../../src/swarm/manager/deciding/records/update-status.ts";
 import { containerOf } from "../../../../support/changes.ts";
