@@ -14,7 +14,7 @@ import { print } from "../follow.ts";
 import { drainAndWait, previewDrain } from "../moves.ts";
 import { writeStderr, writeStdout } from "../output.ts";
 import { table } from "../show/table.ts";
-import { refuseProblems, type SurveyedHost } from "./facts.ts";
+import { refuseProblems, type SurveyedHost, surveyHosts } from "./facts.ts";
 import { chooseHosts, hostOfNode, readUnlockKey, restartInTurn } from "./in-turn.ts";
 import { unlockScript } from "./install.ts";
 import { rememberLogin } from "./logins.ts";
@@ -150,6 +150,11 @@ export async function rebootHosts(logins: readonly string[], flags: HostsFlags):
         `this command runs on ${node.name}, and would end with it; run it elsewhere, or list the other hosts`,
       ]);
 
+  // If a manager does not return, another must end its drain.
+  const managers = [...new Set([keeper, ...hosts])].filter(({ engine }) => engine?.isManager);
+  const spares = nodes.flatMap((node) => (node.isManager && !hostOfNode(managers, node) && known[node.id]) || []);
+  if (managers.length < 2) managers.push(...(await surveyHosts(sessions, spares.slice(0, 1)).catch(() => [])));
+
   writeStdout(`Swarm: ${swarm.id}\n\n`);
   await showPlan(swarm.manager, reboots, await listSwarmServices(swarm.manager));
   if (nodes.filter(({ isManager }) => isManager).length < 3 && reboots.some(({ node }) => node.isManager))
@@ -170,8 +175,9 @@ export async function rebootHosts(logins: readonly string[], flags: HostsFlags):
       writeStderr(`warning: ${messageOf(error)}\n`),
     );
   const healthy = (await readActivities(swarm.manager)).filter(isHealthy);
-  const managerFor = ({ host }: Reboot) =>
-    (hosts.find((other) => other !== host && other.engine?.isManager) ?? keeper).session.engine;
+  const managerFor = ({ node, host }: Reboot) =>
+    managers.find((other) => other !== host)?.session.engine ??
+    (swarm.managerId === node.id ? host.session.engine : swarm.manager);
 
   async function restart(reboot: Reboot, returned: () => Promise<void>): Promise<void> {
     const { node } = reboot;
