@@ -25,12 +25,11 @@ const files = (service: string) =>
     despiteErrors(async () => `[${await shell(`docker exec shop_${service}.1 ls /data`)}]`),
   );
 const replicas = (service: string) => shell(`docker service ls -f name=shop_${service} --format '{{.Replicas}}'`);
-const startedAt = async (service: string) =>
-  Date.parse(
-    await shell(
-      `docker inspect -f '{{json .Status.Timestamp}}' $(docker service ps -q shop_${service} | head -1) | xargs`,
-    ),
-  );
+/** When the service's latest task was last reported. `service ps` does not list a job's runs by their age. */
+async function startedAt(service: string): Promise<number> {
+  const times = await shell(`docker inspect -f '{{json .Status.Timestamp}}' $(docker service ps -q shop_${service})`);
+  return Math.max(...times.split("\n").map((time) => Date.parse(JSON.parse(time))));
+}
 
 const image = { image: "tool", pull_policy: "never", init: true };
 const server = (name: string, more = {}) => ({
@@ -127,16 +126,16 @@ test("a second run finishes an interrupted one: it restores, starts in order, an
     `${LOST} --yes >log 2>&1 & until grep -q 'restore-db: running' log; do kill -0 $! && sleep 0.1 || exit; done; kill -9 $!`,
   );
   const { code, output } = await attempt(`${LOST} --yes`);
+  advice = printedCommands(output);
   assert.equal(code, 1, "services are still down");
   assert.deepEqual([await files("db"), await files("app")], ["[restored]", "[restored]"]);
   const times = [lostAt, await startedAt("db"), await startedAt("migrate"), await startedAt("app")];
-  assert.deepEqual(times, times.toSorted());
+  assert.deepEqual(times, times.toSorted(), `${output}\n${await shell("docker service ps --no-trunc shop_migrate")}`);
   for (const name of ["gitea", "broken", "tied", "idle"]) assert.match(await replicas(name), /^0\//, name);
   assert.doesNotMatch(await shell("docker node ls"), /third/);
   assert.notEqual(await token(), oldToken, "a manager that was demoted first knows the keys too");
   assert.match(output, /DNS records.*CI.*shop_restore-broken has failed/s);
   await shell("skein logs shop");
-  advice = printedCommands(output);
 });
 
 test("a stopped service has its data when it is started", async () => {
