@@ -40,7 +40,7 @@ test("a node has at most 16 assignment streams", async (t) => {
   });
   t.after(() => dispatcher.close());
   const { session, assignments } = dispatcher.handlers();
-  const opening = session({ sessionId: "" } as never, context)
+  const opening = session({ sessionId: "", removalKey: new Uint8Array(), removedNodes: [] } as never, context)
     [Symbol.asyncIterator]()
     .next();
   await swarm.clock.advanceAsync(100);

@@ -7,7 +7,7 @@ import { GossipTables } from "../../../../src/gossip/networkdb/tables.ts";
 import type { NodeEvent } from "../../../../src/gossip/types.ts";
 import { VirtualClock } from "../../../support/virtual-clock.ts";
 
-const member = (name: string) => ({ name, address: "10.0.0.2", port: 7946 }) as KnownMember;
+const member = (name: string) => ({ name, address: "10.0.0.2", port: 7946, meta: new Uint8Array() }) as KnownMember;
 
 /** A node that has learned of these names of one host, in this order. */
 function knowing(...names: string[]) {

@@ -177,7 +177,7 @@ test("a drain's preview predicts the outage, and the remedy follows the data's n
   await world.control.removeNode("n1", true);
   await world.run(1_000);
   assert.equal(world.lines()[1], "db.1 | pending | data | n1 (removed) | by label | -");
-  assert.match(world.remedies(), /^service-data-unavailable: Bring n1 back.*--hold db\.1/);
+  assert.match(world.remedies(), /^service-data-unavailable: Bring n1 back.*`skein hosts remove n1 --lost`/);
   assert.match(lastCopyWarning(uses("data")), /db\.1 is not available, so this may be the only copy/);
   assert.match(lastCopyWarning([]), /No slot is known/);
   await world.control.releaseSlots([{ serviceId: db.id, slot: 1n }], true);
