@@ -583,6 +583,8 @@ export interface StartedProcess {
   readonly usage?: () => CgroupUsage | undefined;
   /** The most memory that the cgroup has had, cache included, if the kernel still knows it. */
   readonly peakMemory?: () => number | undefined;
+  /** The kernel's count, or 0 once the cgroup is gone. With cgroups v1, one kill can cause several events. */
+  readonly oomKills?: () => number;
 }
 
 /** The part of `ProcessStats` that is cheap enough to read all the time. */

@@ -244,3 +244,14 @@ test("the counters have each domain's requests once, and the page check follows 
   assert.equal((await proxy.fetch(`${URL_A}ok`, { method: "POST" }, "x")).status, 503);
   assert.deepEqual(await counted(), [`shop ${A} 4 2`, "shop b.example.com 1 0"]);
 });
+
+test("a request that gets no response counts with the time that it has waited", async (t) => {
+  const proxy = await localProxy(t);
+  await proxy.site("shop", A, {}, ({ socket }) => setTimeout(() => socket.destroy(), 300));
+  await proxy.start();
+  assert.equal((await proxy.fetch(URL_A, { method: "POST" }, "x")).status, 502);
+  const socket = createConnection(abstractPath(proxy.host + COUNTERS_SOCKET));
+  socket.write(COUNTERS_COMMAND);
+  const [route] = countedSince(undefined, parseCounters(await text(socket)));
+  assert.ok(route && route.responseMs >= 250, JSON.stringify(route));
+});

@@ -196,7 +196,7 @@ function memoryProblems({ registry, clock }: EngineContext): HostProblem[] {
   return registry.all().flatMap(({ name, record, run }) => {
     if (!run?.oomKills || clock.steady() - run.oomKills.lastAt > OOM_KILL_LISTED_MS) return [];
     const { Memory: limit } = record.hostConfig;
-    const facts = `${limit > 0 ? `limit ${formatSize(limit)}` : "no limit"}, kills since its start: ${run.oomKills.count}`;
+    const facts = `${limit > 0 ? `limit ${formatSize(limit)}` : "no limit"}, kills since its start: ${run.process.oomKills?.() || run.oomKills.count}`;
     return problem(limit > 0 ? "container-memory" : "host-memory", {
       what: `a process in ${name} was killed: out of memory (${facts})`,
     });

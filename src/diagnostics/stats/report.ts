@@ -89,7 +89,8 @@ function valuesOf(periods: readonly StatsCell[][], restartsAlways: boolean, isCo
     cpu: ifRan(sum("cpuMs") / sumOf(running, runningMs)),
     cpuSeconds: ifRan(sum("cpuMs") / 1000),
     throttledSeconds: ifRan(sum("throttledMs") / 1000),
-    memoryBytes: ifRan(maxOf(running.map(peakMemory))),
+    // A task that has ended before its first sample has an unknown size.
+    memoryBytes: ifRan(maxOf(running.map(peakMemory))) || null,
     oomKills: ifRan(sum("oomKills")),
     restarts: ifRan(sum("failures") + (restartsAlways ? sum("exits") : 0)),
     receivedBytes: ifRan(sum("received")),

@@ -22,6 +22,8 @@ interface MeteredTask {
   /** Undefined for a task that ran before this daemon, whose counters so far belong to an unknown time. */
   counters: Record<"cpuMs" | "throttledMs" | "received" | "sent", number> | undefined;
   memory: number;
+  /** The kills that have been added or that predate this daemon, and the time of the last event, in seconds. */
+  readonly oom: { kills: number; at?: number };
   cancels: (() => void)[];
 }
 
@@ -64,7 +66,8 @@ export class TaskMeter implements Disposable {
     const { run, record } = container;
     const { [SERVICE_NAME_LABEL]: service, [STACK_LABEL]: stack = "" } = record.config.Labels;
     if (!run || !record.task || !service) return undefined;
-    const task: MeteredTask = { container, run, service, stack, counters: undefined, memory: 0, cancels: [] };
+    const oom = { kills: run.process.oomKills?.() ?? 0 };
+    const task: MeteredTask = { container, run, service, stack, counters: undefined, memory: 0, oom, cancels: [] };
     this.#tasks.set(container.id, task);
     this.#services.getOrInsert(service, { tasks: 0, memory: 0, countedAt: this.#ctx.clock.steady() }).tasks++;
     // The container leaves its networks soon after this.
@@ -80,15 +83,16 @@ export class TaskMeter implements Disposable {
     const { service, stack } = task;
     if (action === "start") {
       task.counters = { cpuMs: 0, throttledMs: 0, received: 0, sent: 0 };
+      task.oom.kills = 0;
       const sample = () => {
         this.#read(task);
         this.#report(task);
       };
       task.cancels = earlySamplesMs.map((ms) => this.#ctx.clock.after(ms, sample));
     } else if (action === "oom") {
+      task.oom.at = at / 1000;
       this.#read(task, { oomKilled: true });
       this.#report(task);
-      this.#add(service, stack, { oomKills: 1, oomAt: at / 1000 });
     } else {
       const { health, isTaskShutdown } = task.container;
       const wasAsked = isTaskShutdown || this.#ctx.ending.signal.aborted;
@@ -105,6 +109,7 @@ export class TaskMeter implements Disposable {
     const { container, run, service, stack, counters: before } = task;
     const state = this.#services.get(service);
     if (!state || this.#tasks.get(container.id) !== task) return;
+    this.#countKills(task);
     const usage = run.process.usage?.();
     // The growth that led to a kill is rarely sampled. The kernel had dropped the cache by then.
     const memory = ending?.oomKilled
@@ -132,6 +137,14 @@ export class TaskMeter implements Disposable {
       received: since("received"),
       sent: since("sent"),
     });
+  }
+
+  /** An event can precede its kill, or follow the cgroup's removal. */
+  #countKills({ run, service, stack, oom }: MeteredTask): void {
+    if (oom.at === undefined) return;
+    const kills = Math.max(1, oom.kills, run.process.oomKills?.() ?? 0);
+    if (kills > oom.kills) this.#add(service, stack, { oomKills: kills - oom.kills, oomAt: oom.at });
+    oom.kills = kills;
   }
 
   #netDev({ container, run }: MeteredTask, mayBeGone: boolean): string {

@@ -306,6 +306,7 @@ export class TaskContainers {
       onOomKill: (listener) => this.#exits.onOomKill(id, listener),
       usage: () => readUsage(files),
       peakMemory: () => readPeakMemory(files),
+      oomKills: () => oomKills(cgroupOf(cgroup)),
     };
     this.#live.set(id, live);
     return live;

@@ -13,11 +13,13 @@ export const counterConfiguration = {
   global: `  stats socket abns@${COUNTERS_SOCKET} level operator
   tune.stick-counters 4
 `,
-  /** They expect `txn.backend` and `txn.site`. */
+  /** They expect `txn.backend` and `txn.site`. A request without a response counts with the time that it has waited. */
   rules: `  http-request track-sc3 var(txn.backend),concat(/,txn.site) table requests
+  http-request set-var(txn.began) date(0,ms)
   http-after-response sc-inc-gpc(0,3)
   http-after-response sc-inc-gpc(1,3) if { status ge 500 }
   http-after-response sc-add-gpc(2,3) res.timer.hdr if { res.timer.hdr gt 0 }
+  http-after-response sc-add-gpc(2,3) date(0,ms),sub(txn.began) unless { res.timer.hdr ge 0 }
 `,
   section: `backend requests
   stick-table type string len 400 size 100k store gpc(3)

@@ -85,6 +85,17 @@ test("a task that is killed for memory before any sample has reached its limit",
   assert.partialDeepStrictEqual(await host.cell("leak"), { oomKills: 1, failures: 1, memory: 64 << 20 });
 });
 
+test("kills are the kernel's count, however many events it sends, and whenever", async () => {
+  await using host = await recordingHost();
+  const id = await host.task("leak");
+  const kernel = { kills: 0 };
+  const process = Object.assign(host.runtime.processes.get(id) ?? assert.fail(), { oomKills: () => kernel.kills });
+  for (let event = 0; event < 3; event++) process.killChild();
+  kernel.kills = 2;
+  await host.pass(21);
+  assert.partialDeepStrictEqual(await host.cell("leak"), { oomKills: 2 });
+});
+
 test("a jump of the clock changes no rate", async () => {
   await using host = await recordingHost();
   await host.task("web");

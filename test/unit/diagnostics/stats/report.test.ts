@@ -75,7 +75,7 @@ test("a gap is never zero, and its node is named", () => {
       "Values with * may be too low.",
       "",
       "SERVICE CPU THROTTLED MEMORY OOM RESTARTS NET IN / OUT CPU GRAPH",
-      "web* 50 % 0 0 B 0 0 0 B / 0 B █·▁",
+      "web* 50 % 0 - 0 0 0 B / 0 B █·▁",
       "db* - - - - - - ···",
       "",
     ],
