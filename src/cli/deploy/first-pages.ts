@@ -2,6 +2,7 @@
 import { call, type EngineAddress, EngineRefusal } from "../../base/engine-client.ts";
 import { messageOf } from "../../base/errors.ts";
 import { printableLine, shellWord } from "../../base/quoting.ts";
+import { listReleases } from "../../base/stacks/running.ts";
 import type { ComparedService } from "../../base/stacks/types.ts";
 import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { ago } from "../../base/time/duration.ts";
@@ -17,12 +18,15 @@ const REQUEST_TIMEOUT_MS = 120_000;
 
 const works = ({ status = 0 }: FirstPage): boolean => status > 0 && status < 500;
 const isStarting = ({ status }: FirstPage): boolean => [0, 502, 503, 504].includes(status ?? -1);
+const fails = (page: FirstPage): boolean => page.status !== undefined && !works(page) && !isStarting(page);
 const responseText = ({ url, status }: FirstPage): string =>
   `${url} ${status ? `gives ${status}` : "does not respond"}`;
 
 export interface PageWatch {
   /** The pages before the release. */
   readonly before: readonly FirstPage[];
+  /** The last release has failed, so a page that fails already is no reason to accept this one. */
+  readonly followsFailure?: boolean;
   readonly read: () => Promise<readonly FirstPage[]>;
   readonly print: (line: string) => void;
   /** How long a page may be starting; 0 for no limit. */
@@ -32,9 +36,11 @@ export interface PageWatch {
 }
 
 /** Waits until the pages that worked before work again. Returns what is wrong with those that do not. */
-export async function watchPages({ before, read, print, timeoutMs, clock, signal }: PageWatch): Promise<string[]> {
+export async function watchPages(watch: PageWatch): Promise<string[]> {
+  const { before, followsFailure, read, print, timeoutMs, clock, signal } = watch;
   const began = clock.steady();
-  let awaited = before.filter(works);
+  let awaited = before.filter((page) => works(page) || (followsFailure && fails(page)));
+  const worked = new Set(before.filter(works).map(({ url }) => url));
   /** What each page last gave, and since when it has been in that state. */
   const states = new Map<string, { state: string; since: number }>();
   for (let isFirst = true; ; isFirst = false) {
@@ -43,7 +49,7 @@ export async function watchPages({ before, read, print, timeoutMs, clock, signal
     );
     const isAwaited = (page: FirstPage) => awaited.some(({ url }) => url === page.url);
     for (const page of isFirst ? pages.filter((other) => !isAwaited(other)) : []) {
-      if (page.status && !works(page) && !isStarting(page))
+      if (fails(page))
         print(
           `warning: ${responseText(page)}; the release does not fail, because the page was not seen to work before`,
         );
@@ -67,8 +73,10 @@ export async function watchPages({ before, read, print, timeoutMs, clock, signal
         print(`warning: failed to request ${page.url}, so it was not checked: ${page.error}`);
         return false;
       }
-      if (isLate || (state === "failing" && lastedMs >= FAILING_MS))
-        failures.push(`service ${page.service}: ${responseText(page)} after ${ago(now - began)}, and worked before`);
+      if (isLate || (state === "failing" && lastedMs >= FAILING_MS)) {
+        const earlier = worked.has(page.url) ? "and worked before" : "and the last release has failed too";
+        failures.push(`service ${page.service}: ${responseText(page)} after ${ago(now - began)}, ${earlier}`);
+      }
       return true;
     });
     if (failures.length > 0 || awaited.length === 0) return failures;
@@ -110,8 +118,10 @@ export async function beginPageCheck(
   const before = await read();
   for (const { url, error } of before)
     if (error) print(`warning: failed to request ${url}, so it is not checked: ${error}`);
+  const { releases = [] } = before.some(fails) ? await listReleases(target, stack) : {};
+  const followsFailure = releases.find(({ result }) => result === "ready" || result === "failed")?.result === "failed";
   return async () => {
-    const failures = await watchPages({ before, read, print, timeoutMs, clock: systemClock, signal });
+    const failures = await watchPages({ before, followsFailure, read, print, timeoutMs, clock: systemClock, signal });
     if (failures.length === 0) return true;
     const lines = [
       "",

@@ -11,6 +11,7 @@ async function verdict(
   before: number | undefined,
   statusAt: (seconds: number) => number | undefined,
   timeoutMs = 600_000,
+  followsFailure = false,
 ) {
   const clock = new VirtualClock(0);
   const began = clock.steady();
@@ -20,6 +21,7 @@ async function verdict(
   const read = async () => pagesWith(statusAt(seconds()));
   const result = watchPages({
     before: pagesWith(before),
+    followsFailure,
     read,
     print: (line) => lines.push(line),
     timeoutMs,
@@ -52,6 +54,11 @@ test("a page that is new, was broken, is no longer checked or cannot be requeste
   const unasked = await verdict(200, () => assert.fail("no leader"));
   assert.deepEqual(unasked.lines, [`warning: failed to request ${page.url}, so it was not checked: no leader`]);
   assert.equal(unasked.hasFailed, false);
+});
+
+test("after a failed release, a page that still gives 500 fails the next one, unless it recovers", async () => {
+  assert.partialDeepStrictEqual(await verdict(500, () => 500, 600_000, true), { hasFailed: true, seconds: 30 });
+  assert.partialDeepStrictEqual(await verdict(500, () => 200, 600_000, true), { hasFailed: false, seconds: 0 });
 });
 
 test("only a new image over a writable mount may need a restore", () => {
