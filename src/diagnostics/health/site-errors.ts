@@ -92,8 +92,9 @@ function siteFinding(swarm: Swarm, proxies: readonly RouteTraffic[], now: number
     .tasks()
     .some((task) => task.serviceId === service.id && isDesiredRunning(task) && stateOf(task) === TaskState.RUNNING);
   const changes = latestChanges(swarm, service, now);
-  // Failures say nothing about a version that has had no request yet.
-  const isUntried = changes.some(({ ageMs }) => ageMs >= 0 && ageMs < TRAFFIC_PERIOD_MS * periods.findIndex(isFailing));
+  // Failures say nothing about a version that has had no request yet. It may even be newer than this reading.
+  const silentMs = TRAFFIC_PERIOD_MS * periods.findIndex(isFailing);
+  const isUntried = silentMs > 0 && changes.some(({ ageMs }) => ageMs > -ROLLOUT_MS && ageMs < silentMs);
   const { lastedMs, cause } = onsetOf(proxies, periods, changes);
   if (!isRunning || isUntried || lastedMs < FAILING_PERIODS * TRAFFIC_PERIOD_MS) return undefined;
   return finding(cause?.code ?? "site-errors", aboutService(service.id, name), {

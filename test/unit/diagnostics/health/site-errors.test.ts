@@ -64,11 +64,11 @@ function site(labels: Record<string, string> = {}) {
         }
       }
     },
-    findings: () =>
+    findings: (readAgoMs = 0) =>
       siteErrorFindings(
         swarm as never,
         proxies.flatMap(({ meter }) => meter.traffic()),
-        clock.now(),
+        clock.now() - readAgoMs,
       ),
   };
 }
@@ -106,6 +106,15 @@ test("a release is not blamed for errors that began before it, or long after it"
   shop.release();
   await shop.serve(700, [9, 9], [1, 0]);
   assert.partialDeepStrictEqual(shop.findings(), [{ code: "site-errors" }]);
+});
+
+test("old errors do not return with a release that is newer than the reading of the proxies", async () => {
+  const shop = site();
+  await shop.serve(180, [5, 5]);
+  await shop.serve(60);
+  assert.equal(shop.findings().length, 1);
+  shop.release();
+  assert.deepEqual([shop.findings(), shop.findings(5_000)], [[], []]);
 });
 
 test("an update outside a release names the service's rollback", async () => {
