@@ -37,11 +37,12 @@ function describe({ task, from, to, state, detail }: MoveView): string {
 
 const linesOf = ({ moves }: MoveProgress): [string, string][] => moves.map((move) => [move.task, describe(move)]);
 
+const stateText = ({ state, replacement }: MoveView): string =>
+  replacement?.state === "moved" ? "moved without a confirmed stop" : state;
+
 /** Prints the last line, and sets the exit status. */
 function conclude(flags: OutputFlags, moves: readonly MoveView[], success: string, failure: string): void {
-  const counts = [...Map.groupBy(moves, ({ state }) => state)].map(
-    ([state, { length }]) => `${count(length, "task")} ${state}`,
-  );
+  const counts = [...Map.groupBy(moves, stateText)].map(([state, { length }]) => `${count(length, "task")} ${state}`);
   const hasSucceeded = outcomeOf(moves) === "succeeded";
   report(flags, `${hasSucceeded ? success : failure}: ${counts.join(", ") || "no tasks"}`);
   if (!hasSucceeded) process.exitCode = 1;

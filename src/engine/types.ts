@@ -120,7 +120,7 @@ export interface SwarmNetworkSource {
   /** Finds a predefined swarm network by id or name. Lists omit these (bridge and host), but services may name them. */
   predefined(ref: string): SwarmNetworkView | undefined;
   /** Creates a swarm-scoped network and returns its id. Throws Docker's error on a worker. */
-  create(request: NetworkCreate): Promise<string>;
+  create(request: NetworkCreate): Promise<{ Id: string; Warning: string }>;
   remove(id: string): Promise<void>;
   /** Returns an assigned task's endpoints with their addresses, and creates their networks on this node. */
   attachments(task: Task, signal?: AbortSignal): Promise<TaskAttachment[]>;

@@ -40,6 +40,7 @@ import type {
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { NodeRemoval } from "../base/net/removed-node.ts";
 import type { StackChange } from "../base/net/stack-names.ts";
+import type { ContentUses } from "../base/stacks/uses.ts";
 import type { InternalSecret } from "./store/internal-secrets.ts";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
 import type { DrainVolumes } from "./volumes/move-views.ts";
@@ -444,6 +445,8 @@ export interface ControlApi {
    * has that version; 0 means that it must not exist.
    */
   putInternalSecret(name: string, data: Uint8Array | undefined, version?: bigint): Promise<void>;
+  /** What needs each secret and config, by its ID. An unused one has no entry. */
+  contentUses(): ReadonlyMap<string, ContentUses>;
 
   configs(): Config[];
   config(id: string): Config | undefined;

@@ -2,7 +2,7 @@
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import { isDesiredRunning } from "../../swarm/manager/common/tasks.ts";
 import { nameOf } from "../../swarm/status/names.ts";
-import type { Preview } from "../../swarm/types.ts";
+import type { ControlApi, Preview } from "../../swarm/types.ts";
 import { leftDataWarnings } from "../../swarm/volumes/left-data.ts";
 import { anonymousPaths } from "../../swarm/volumes/storage.ts";
 import { joinedReply } from "../forward.ts";
@@ -12,9 +12,12 @@ import { clientTunnel } from "./client-tunnels.ts";
 import { nodeSpec, nodeSpecToProto } from "./convert/node.ts";
 import { controlOf, findNode, findService, nodeName, type SwarmApi, swarmRoute, versionParameter } from "./lookup.ts";
 import { readSpec } from "./services.ts";
+import { specChangeWarnings, storedServiceWarnings } from "./write-warnings.ts";
 
 /** Maximum number of steps listed. Beyond that, a large change is only reported as counts. */
 const MAX_STEPS = 500;
+
+const anonymousWarning = (path: string) => `the data at ${path} is in an anonymous volume, which no new task gets`;
 
 export function planViewOf(api: SwarmApi, preview: Preview): PlanView {
   const control = controlOf(api);
@@ -48,24 +51,41 @@ export function planViewOf(api: SwarmApi, preview: Preview): PlanView {
   };
 }
 
+/** Adds a warning to each move of a task that has anonymous volumes. */
+function withAnonymousData(preview: Preview, control: ControlApi): Preview {
+  const running = control.tasks().filter(isDesiredRunning);
+  const tasks = new Map(running.map((task) => [`${task.serviceId} ${task.slot} ${task.nodeId}`, task]));
+  const steps = preview.steps.map((step) => {
+    const task = step.to !== "" && tasks.get(`${step.serviceId} ${step.slot} ${step.from}`);
+    const warnings = task ? anonymousPaths(task).map(anonymousWarning) : [];
+    return warnings.length > 0 ? { ...step, warning: [step.warning ?? [], warnings].flat().join("; ") } : step;
+  });
+  return { ...preview, steps };
+}
+
 export function planRoutes(api: SwarmApi): ApiRoute[] {
   return [
     // What an update with this service spec would do.
     swarmRoute("POST", "/skein/v1/services/:id/plan", async (request) => {
       const control = controlOf(api);
       const version = versionParameter(request, "service");
-      const { spec } = await readSpec(api, control, request, request.params.id);
+      const { spec, imageWarnings } = await readSpec(api, control, request, request.params.id);
       const service = findService(control, request.params.id);
       const rollback = request.query.string("rollback") === "previous";
       const view = planViewOf(api, control.previewService(service.id, version, spec, rollback));
       const next = { ...service, spec: rollback ? service.previousSpec : spec };
       const running = control.tasks().filter((task) => task.serviceId === service.id && isDesiredRunning(task));
       const emptied = new Set(view.counts["is replaced"] ? running.flatMap(anonymousPaths) : []);
-      const leftData = [
-        ...leftDataWarnings(service, next, control.pins(nameOf(next))),
-        ...[...emptied].map((path) => `the data at ${path} is in an anonymous volume, which no new task gets`),
+      const leftData = [...leftDataWarnings(service, next, control.pins(nameOf(next))), ...[...emptied].map(anonymousWarning)];
+      const draft = control.draft();
+      const updated = await draft.updateService(service.id, version, spec, rollback);
+      const warnings = [
+        ...imageWarnings,
+        ...specChangeWarnings(control, service, spec, rollback),
+        ...storedServiceWarnings(draft, { service, pins: control.pins(nameOf(service)) }, updated),
       ];
-      return json({ ...view, ...(leftData.length > 0 && { leftData }) } satisfies PlanView);
+      const notes = { ...(leftData.length > 0 && { leftData }), ...(warnings.length > 0 && { warnings }) };
+      return json({ ...view, ...notes } satisfies PlanView);
     }),
 
     // What an update with this node spec would do.
@@ -75,7 +95,8 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
       const control = controlOf(api);
       const node = findNode(control, request.params.id);
       if (node.spec) spec.membership = node.spec.membership;
-      return json(planViewOf(api, control.previewNode(node.id, version, spec)) satisfies PlanView);
+      const preview = withAnonymousData(control.previewNode(node.id, version, spec), control);
+      return json(planViewOf(api, preview) satisfies PlanView);
     }),
 
     // Upgrades to a connection with the node's Engine API, which serves the routes marked `x-remote`.

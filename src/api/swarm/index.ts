@@ -28,6 +28,7 @@ import { taskRoutes } from "./tasks.ts";
 import { verdictRoutes } from "./verdicts.ts";
 import { drainImageRoutes } from "./drain-images.ts";
 import { volumeMoveRoutes } from "./volume-moves.ts";
+import { useRoutes } from "./uses.ts";
 import { oneOffRoutes } from "./one-offs.ts";
 import { serviceStopRoutes } from "./service-stop.ts";
 
@@ -72,6 +73,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...searchRoutes(api),
     ...secretRoutes(api),
     ...configRoutes(api),
+    ...useRoutes(api),
   ];
   return routes.map((route) => ({
     ...route,

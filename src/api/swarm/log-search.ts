@@ -13,7 +13,7 @@ import { logOptions } from "./logs.ts";
 import { controlOf, findNode, findService, findTask, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
 import type { LogDocument, LogRow } from "../../diagnostics/inspect/types.ts";
 import { systemClock } from "../../base/time/clock.ts";
-import { unaskedNodes, withMissingNodes } from "./missing-logs.ts";
+import { type NodeNotice, unaskedNodes, withMissingNodes } from "./missing-logs.ts";
 
 const MAX_SEARCH = 256;
 
@@ -35,11 +35,12 @@ export function searchRoutes(api: SwarmApi): ApiRoute[] {
       if (Object.values(selector).every((ids) => ids.length === 0))
         throw invalid("at least one of service=, node= and task= is required");
       const batches = control.logs(selector, options, request.signal);
+      const unasked = unaskedNodes(control, selector, options);
       return jsonStream(
         documents(
           control,
-          unaskedNodes(control, selector, options),
-          options.follow ? withMissingNodes(batches, control, selector, systemClock) : batches,
+          unasked,
+          options.follow ? withMissingNodes(batches, control, selector, systemClock, unasked) : batches,
         ),
       );
     }),
@@ -48,13 +49,13 @@ export function searchRoutes(api: SwarmApi): ApiRoute[] {
 
 async function* documents(
   control: ControlApi,
-  notes: readonly string[],
-  batches: AsyncIterable<LogMessage[] | string>,
+  notes: readonly NodeNotice[],
+  batches: AsyncIterable<LogMessage[] | NodeNotice>,
 ): AsyncIterable<LogDocument | JsonBatch> {
-  for (const note of notes) yield { note };
+  for (const { nodeId, text: note } of notes) yield { note, nodeId };
   try {
     for await (const batch of batches) {
-      if (typeof batch === "string") yield { warning: batch };
+      if ("nodeId" in batch) yield { warning: batch.text, nodeId: batch.nodeId };
       else if (batch.length > 0) yield rowsOf(control, batch);
     }
   } catch (error) {

@@ -8,17 +8,26 @@ import type { ControlApi } from "../../swarm/types.ts";
 
 const POLL_INTERVAL_MS = 1_000;
 
+/** It replaces any earlier one about the same node. */
+export interface NodeNotice {
+  readonly nodeId: string;
+  readonly text: string;
+}
+
 /** Names the nodes that are down and have none of the selected tasks. They may never have had one, so this is no error. */
 export function unaskedNodes(
   swarm: Pick<ControlApi, "nodes" | "tasks">,
   selector: Selector,
   options: LogSubscriptionOptions,
-): string[] {
+): NodeNotice[] {
   const selected = new Set(swarm.tasks().flatMap((task) => (selectsLogs(selector, task) ? task.nodeId : [])));
   return swarm
     .nodes()
     .filter((node) => isLost(node) && !selected.has(node.id) && mayRetain(node, selector, options))
-    .map((node) => `node ${nodeNameOf(node)} is down; if earlier tasks ran there, their lines are missing`);
+    .map((node) => ({
+      nodeId: node.id,
+      text: `node ${nodeNameOf(node)} is down; if earlier tasks ran there, their lines are missing`,
+    }));
 }
 
 /**
@@ -30,19 +39,20 @@ export async function* withMissingNodes<Batch>(
   swarm: Pick<ControlApi, "nodes" | "tasks">,
   selector: Selector,
   clock: Clock,
-): AsyncIterable<Batch | string> {
-  const missing = new Set<string>();
-  function* changes(): Generator<string> {
+  unasked: readonly NodeNotice[] = [],
+): AsyncIterable<Batch | NodeNotice> {
+  const missing = new Set(unasked.map(({ nodeId }) => nodeId));
+  function* changes(): Generator<NodeNotice> {
     const changed = swarm.nodes().filter((node) => isLost(node) !== missing.has(node.id));
     if (changed.length === 0) return;
     const tasks = swarm.tasks().filter((task) => selectsLogs(selector, task));
     const selected = new Set([...selector.nodeIds, ...tasks.map(({ nodeId }) => nodeId)]);
     for (const node of changed) {
       if (missing.delete(node.id)) {
-        yield `node ${nodeNameOf(node)} is back, and its lines are included again`;
+        yield { nodeId: node.id, text: `node ${nodeNameOf(node)} is back, and its lines are included again` };
       } else if (selected.has(node.id)) {
         missing.add(node.id);
-        yield `node ${nodeNameOf(node)} is down, so its lines are missing`;
+        yield { nodeId: node.id, text: `node ${nodeNameOf(node)} is down, so its lines are missing` };
       }
     }
   }

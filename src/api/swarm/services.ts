@@ -1,7 +1,6 @@
 /**
  * The routes of `docker service` (/services). Responses to a create or an update include warnings about its effects.
  */
-import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpec_PullOptionsSchema } from "#proto/docker/swarmkit/specs_pb.js";
@@ -10,16 +9,9 @@ import { forbidden, invalid } from "../../base/errors.ts";
 import { randomName } from "../../engine/containers/config/names.ts";
 import { inheritCredentials } from "../../engine/swarm/images/credentials.ts";
 import type { Filters } from "../../engine/types.ts";
-import { STACK_LABEL } from "../../base/policy/identity.ts";
-import { scheduleOf } from "../../swarm/manager/deciding/jobs/record.ts";
 import { emptyPasswordRefusal, updateWithPasswordFirst } from "../../swarm/https/password-first.ts";
-import { httpsWarnings } from "../../swarm/https/warnings.ts";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
-import { contentChanges } from "../../swarm/manager/serving/control/versions.ts";
-import { liftedPolicy, missingCallers } from "../../swarm/policy/warnings.ts";
 import { serviceStatuses } from "../../swarm/status/service-status.ts";
-import { dataWarnings } from "../../swarm/volumes/pin-warnings.ts";
-import { startFirstWarnings } from "../../swarm/volumes/start-first-warning.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
@@ -38,11 +30,9 @@ import {
 } from "./lookup.ts";
 import { managerOf } from "./https.ts";
 import { specForApiVersion } from "./versions.ts";
-import { blockedUpdateWarnings } from "./blocked-update.ts";
-import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/deciding/jobs/check.ts";
-import { skippedVersionWarnings } from "../../swarm/manager/deciding/plan/rollouts/rollback-target.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import { otherVolumeWarnings } from "./start-warnings.ts";
-import { nameOf, stoppedText } from "../../swarm/status/names.ts";
+import { creationWarnings, specChangeWarnings, storedServiceWarnings } from "./write-warnings.ts";
 
 const modeNames = {
   replicated: "replicated",
@@ -112,13 +102,6 @@ function pinWarnings(request: ApiRequest, image: string): string[] {
   ];
 }
 
-/** Every deploy of a stack updates its scheduled jobs. Only an update that forces or scales one suggests a wish to run it. */
-const isRedeployedSchedule = (before: Service["spec"], after: Service["spec"]): boolean =>
-  [before, after].every((spec) => scheduleOf(spec) !== undefined) &&
-  before?.task?.forceUpdate === after?.task?.forceUpdate &&
-  isDeepStrictEqual(before?.mode, after?.mode) &&
-  before?.annotations?.labels[STACK_LABEL] !== undefined;
-
 function hasSwapWithoutLimit(spec: Service["spec"]): boolean {
   const resources = spec?.task?.resources;
   return resources?.swapBytes !== undefined && !resources.limits?.memoryBytes;
@@ -185,15 +168,9 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("POST", "/services/create", async (request) => {
       const control = controlOf(api);
       const { spec, container, imageWarnings } = await readSpec(api, control, request);
-      const warnings = [
-        ...imageWarnings,
-        ...pinWarnings(request, container.image),
-        ...missingCallers([{ spec }], control).flat(),
-        ...noRunWarnings(undefined, spec),
-      ];
+      const warnings = [...imageWarnings, ...pinWarnings(request, container.image), ...creationWarnings(control, spec)];
       const service = await control.createService(spec);
-      warnings.push(...dataWarnings({ pins: [] }, service, control));
-      warnings.push(...control.writerWarnings(undefined, service), ...httpsWarnings(service, control));
+      warnings.push(...storedServiceWarnings(control, { pins: [] }, service));
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
     }),
 
@@ -210,28 +187,17 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       const rollback = request.query.string("rollback");
       if (!["", "none", "previous"].includes(rollback)) throw invalid(`unrecognized rollback option ${rollback}`);
       const warnings = [
-        ...contentChanges(service.spec, rollback === "previous" ? service.previousSpec : spec, control),
         ...imageWarnings,
         ...pinWarnings(request, container.image),
-        ...startFirstWarnings(service, spec, rollback === "previous", control),
-        ...blockedUpdateWarnings(service, version, spec, rollback === "previous", control),
-        ...missingCallers([{ spec }], control).flat(),
-        ...[liftedPolicy(service.spec, rollback === "previous" ? service.previousSpec : spec) ?? []].flat(),
-        ...(rollback === "previous" ? skippedVersionWarnings(service) : []),
-        ...scheduleWarnings(rollback === "previous" ? service.previousSpec : spec),
-        ...(isRedeployedSchedule(service.spec, spec) && rollback !== "previous"
-          ? []
-          : noRunWarnings(service.spec, rollback === "previous" ? service.previousSpec : spec)),
+        ...specChangeWarnings(control, service, spec, rollback === "previous"),
       ];
-      if (service.stopped) warnings.push(`${nameOf(service)} gets no running task, because ${stoppedText}`);
       const before = { service, pins: control.pins(nameOf(service)) };
       const updated =
         rollback === "previous"
           ? await control.updateService(service.id, version, spec, true)
           : await updateWithPasswordFirst(managerOf(api, request.signal), service, version, spec);
-      warnings.push(...dataWarnings(before, updated, control), ...control.writerWarnings(service, updated));
+      warnings.push(...storedServiceWarnings(control, before, updated));
       warnings.push(...(await otherVolumeWarnings(api, control, service, updated)));
-      warnings.push(...httpsWarnings(updated, control, service));
       return json({ Warnings: warnings.length ? warnings : null });
     }),
 

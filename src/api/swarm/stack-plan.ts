@@ -10,7 +10,8 @@ import type { PlannedService, RehearsedDeploy } from "../../base/stacks/types.ts
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import { networkCreate } from "../../engine/request-schemas.ts";
 import { fromNetworkCreate } from "../../engine/swarm/network-spec.ts";
-import { imageIdentity } from "../../swarm/releases/restored-spec.ts";
+import { nameOf } from "../../swarm/status/names.ts";
+import { imageIdentity, isSameServiceSpec } from "../../swarm/releases/restored-spec.ts";
 import { containerOf, isImmutable } from "../../swarm/specs/image-pin.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import { versionOf } from "../../swarm/store/objects.ts";
@@ -25,6 +26,7 @@ import { controlOf, type SwarmApi, swarmRoute } from "./lookup.ts";
 import { resolveSpec } from "./services.ts";
 import { dataOutlook, inspectedSpec, normalizedSpec } from "./stack-preview.ts";
 import { specForApiVersion } from "./versions.ts";
+import { creationWarnings, specChangeWarnings, storedServiceWarnings } from "./write-warnings.ts";
 
 /** Room for dozens of configs of the largest size, in base64. */
 const MAX_BODY_BYTES = 96 << 20;
@@ -41,11 +43,12 @@ const problemText = (subject: string, error: unknown): string => `${subject}: ${
 
 /**
  * Writes the specs to `draft`, in an order in which each is accepted: two services may swap their start order. Returns
- * that order with the previews, and the refusals.
+ * that order with the previews, the warnings about the specs that change, and the refusals.
  */
 export async function rehearseSpecs(api: SwarmApi, draft: ControlApi, specs: readonly ServiceSpec[]) {
   const previews = new Map<string, PlanView | undefined>();
   const problems = new Map<string, string>();
+  const warnings = new Map<string, string[]>();
   for (let accepted = -1; accepted < previews.size;) {
     accepted = previews.size;
     for (const spec of passwordsFirst(specs, ({ annotations }) => annotations?.labels)) {
@@ -54,7 +57,17 @@ export async function rehearseSpecs(api: SwarmApi, draft: ControlApi, specs: rea
       const stored = draft.named("service", name);
       try {
         const preview = stored && draft.previewService(stored.id, versionOf(stored), spec, false);
-        await (stored ? draft.updateService(stored.id, versionOf(stored), spec, false) : draft.createService(spec));
+        const isChanged = !stored?.spec || !isSameServiceSpec(stored.spec, spec);
+        const before = { ...(stored && { service: stored }), pins: stored ? draft.pins(nameOf(stored)) : [] };
+        const known = !isChanged
+          ? []
+          : stored
+            ? specChangeWarnings(draft, stored, spec, false, specs)
+            : creationWarnings(draft, spec, specs);
+        const written = await (stored
+          ? draft.updateService(stored.id, versionOf(stored), spec, false)
+          : draft.createService(spec));
+        if (isChanged) warnings.set(name, [...known, ...storedServiceWarnings(draft, before, written)]);
         previews.set(name, preview && planViewOf(api, preview));
         problems.delete(name);
       } catch (error) {
@@ -63,7 +76,7 @@ export async function rehearseSpecs(api: SwarmApi, draft: ControlApi, specs: rea
       }
     }
   }
-  return { previews, problems: [...problems.values()] };
+  return { previews, warnings, problems: [...problems.values()] };
 }
 
 /** Returns the ID that the secret or config has afterwards. */
@@ -148,10 +161,12 @@ async function rehearseDeploy(api: SwarmApi, request: ApiRequest, recorded: Reco
   };
   const resolved = (await Promise.all(recorded.services.map(resolve))).flat();
   const specs = resolved.map(({ spec }) => spec);
-  const { previews, problems: refusals } = await rehearseSpecs(api, draft, specs);
+  const { previews, warnings, problems: refusals } = await rehearseSpecs(api, draft, specs);
   if (problems.length + refusals.length > 0) throw invalid([...problems, ...refusals].sort().join("\n"));
   const services = [...previews].flatMap(([name, plan]): PlannedService<PlanView>[] =>
-    resolved.flatMap(({ view }) => (view.name === name ? { ...view, ...(plan && { plan }) } : [])),
+    resolved.flatMap(({ view }) =>
+      view.name === name ? { ...view, ...(plan && { plan }), writeWarnings: warnings.get(name) ?? [] } : [],
+    ),
   );
   return { services, contents };
 }

@@ -12,10 +12,10 @@ import {
 } from "../../swarm/releases/history.ts";
 import type { ReleaseRecord } from "../../swarm/releases/records.ts";
 import { imageIdentity } from "../../swarm/releases/restored-spec.ts";
-import { type RollbackSteps, rollbackSteps } from "../../swarm/releases/rollback.ts";
+import { type RollbackSteps, referencesIn, rollbackSteps } from "../../swarm/releases/rollback.ts";
 import { isJob } from "../../swarm/manager/common/tasks.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
-import { nameOf } from "../../swarm/status/names.ts";
+import { nameOf, stoppedText } from "../../swarm/status/names.ts";
 import { versionOf } from "../../swarm/store/objects.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
@@ -54,6 +54,24 @@ async function missingImages(api: SwarmApi, control: ControlApi, updates: Rollba
   return (await Promise.all(checks)).flat();
 }
 
+/** By service. A later version of a secret or config may have its name, so "not found" would mislead. */
+function missingContents(control: ControlApi, updates: RollbackSteps["updates"], { number }: ReleaseRecord) {
+  const problems = updates.flatMap(({ service, spec }) => {
+    const gone = referencesIn(spec).filter(({ kind, id }) => !control[kind](id));
+    const names = gone.map(({ kind, name }) => `${kind} ${name}`).join(" and ");
+    const text = `service ${nameOf(service)}: the content that ${names} had in release ${number} was removed; name another release, or exclude the service`;
+    return gone.length > 0 ? [[nameOf(service), text] as const] : [];
+  });
+  return new Map(problems);
+}
+
+function wouldChange(control: ControlApi, stack: string, target: ReleaseRecord, releases: readonly ReleaseRecord[]) {
+  const later = releases.filter(({ number }) => number > target.number);
+  const steps = rollbackSteps(control, stack, target, later, { services: [], excluded: [] }, []);
+  const possible = steps.undecided.filter(({ obstacle }) => !obstacle);
+  return [steps.updates, steps.started, steps.cancelled, possible].some(({ length }) => length > 0);
+}
+
 async function planRollback(api: SwarmApi, stack: string, choice: RollbackChoice) {
   const control = controlOf(api);
   const releases = judgedReleases(control, stack, nowOf(api));
@@ -68,9 +86,10 @@ async function planRollback(api: SwarmApi, stack: string, choice: RollbackChoice
     throw invalid(
       `${failed.join(" and ")} failed after the rollback to ${target.number}; name another release, or deploy a fix`,
     );
-  const specs = updates.map(({ spec }) => spec);
-  const { previews, problems: refusals } = await rehearseSpecs(api, control.draft(), specs);
-  const obstacles = [...problems, ...refusals, ...(await missingImages(api, control, updates))];
+  const gone = missingContents(control, updates, target);
+  const specs = updates.flatMap(({ spec }) => (gone.has(nameOf({ spec })) ? [] : spec));
+  const { previews, warnings: ofWrites, problems: refusals } = await rehearseSpecs(api, control.draft(), specs);
+  const obstacles = [...problems, ...gone.values(), ...refusals, ...(await missingImages(api, control, updates))];
   if (obstacles.length > 0) throw invalid([...obstacles, "Nothing was changed"].join("\n"));
 
   const ordered = [...previews.keys()].flatMap((name) => updates.filter(({ service }) => nameOf(service) === name));
@@ -82,6 +101,8 @@ async function planRollback(api: SwarmApi, stack: string, choice: RollbackChoice
       after: comparableSpec(inspectedSpec(spec)),
       changed: true,
       warnings: [...dataOutlook(control, spec).warnings, ...warnings],
+      // The rollback has its own warning for a service that stays stopped.
+      writeWarnings: ofWrites.get(nameOf(service))?.filter((warning) => !warning.endsWith(stoppedText)) ?? [],
       ...(preview && { plan: preview }),
     };
   });
@@ -93,6 +114,14 @@ async function planRollback(api: SwarmApi, stack: string, choice: RollbackChoice
 
 export function stackRollbackRoutes(api: SwarmApi): ApiRoute[] {
   return [
+    // The numbers of the releases to which a rollback would change something.
+    swarmRoute("GET", "/skein/v1/stacks/:name/rollback/targets", ({ params: { name } }) => {
+      const control = controlOf(api);
+      const releases = judgedReleases(control, name, nowOf(api));
+      const targets = releases.filter((release) => release.services && wouldChange(control, name, release, releases));
+      return json(targets.map(({ number }) => number));
+    }),
+
     // What a rollback of a stack would do. Without `release`, its target is the last good one that was not rolled back.
     swarmRoute("POST", "/skein/v1/stacks/:name/rollback/plan", async (request) => {
       const { plan } = await planRollback(api, request.params.name, await request.json(struct(choiceFields)));

@@ -10,7 +10,7 @@ import { withContentIds } from "./specs.ts";
 
 const storedContent = struct({ ID: str, Version: struct({ Index: int }), Spec: struct({ Name: str }) });
 const storedService = struct({ Version: struct({ Index: int }), Spec: anything });
-const writeResponse = struct({ Warnings: list(str) });
+const writeResponse = struct({ Warnings: list(str), Warning: str });
 
 async function findContent(target: EngineAddress, { kind, name }: RecordedContent) {
   const query = new URLSearchParams({ filters: JSON.stringify({ names: [name] }) });
@@ -34,7 +34,11 @@ export async function replayPlan(target: EngineAddress, plan: StackPlan, options
     return call(target, { method, path: recording.prefix + path, body, registryAuth });
   };
   for (const name of removed.first) await send("DELETE", `/services/${name}`);
-  for (const { spec } of recording.networks) await send("POST", "/networks/create", spec);
+  const warnings: string[] = [];
+  for (const { spec } of recording.networks) {
+    const { Warning } = writeResponse(await send("POST", "/networks/create", spec), "");
+    if (Warning) warnings.push(Warning);
+  }
 
   const ids = new Map<string, string>();
   for (const content of recording.contents) {
@@ -45,7 +49,6 @@ export async function replayPlan(target: EngineAddress, plan: StackPlan, options
     ids.set(content.placeholder, (await findContent(target, content))?.ID ?? "");
   }
 
-  const warnings: string[] = [];
   for (const name of order) {
     const recorded = recording.services.find((service) => service.name === name);
     if (!recorded || options.skipped?.includes(name)) continue;

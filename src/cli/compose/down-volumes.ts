@@ -10,7 +10,7 @@ import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import type { OldCopyList } from "../../swarm/volumes/transfers.ts";
 import { projectRecordName, readProjectRecord } from "../deploy/project-record.ts";
 import { filterQuery, PARALLEL_NODES, readDecoded } from "../deploy/survey.ts";
-import { ADOPTION_PREFIX } from "../deploy/translate/mounts.ts";
+import { ADOPTION_PREFIX } from "../../base/stacks/uses.ts";
 import { table } from "../show/table.ts";
 import { sortVolumes, type VolumeClaims, volumeNamesIn } from "./own-volumes.ts";
 

@@ -4,6 +4,7 @@
  */
 import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { dict, int, list, str, struct } from "../../base/go-json.ts";
+import { PROJECT_RECORD_PREFIX } from "../../base/stacks/uses.ts";
 import { derivedName, type StackDraft } from "./translate/draft.ts";
 import type { ProjectRecord } from "./translate/inputs.ts";
 
@@ -14,7 +15,7 @@ const storedConfig = struct({
   Spec: struct({ Name: str, Labels: dict(str) }),
 });
 
-export const projectRecordName = (project: string): string => derivedName("project-directory", project);
+export const projectRecordName = (project: string): string => derivedName(PROJECT_RECORD_PREFIX, project);
 
 async function readStored(target: EngineAddress, project: string) {
   const name = projectRecordName(project);

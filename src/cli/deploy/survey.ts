@@ -13,7 +13,7 @@ import { readProjectRecord } from "./project-record.ts";
 import { isCommonPath } from "./translate/draft.ts";
 import type { DeployFindings } from "./translate/findings.ts";
 import { type ComposeContainer, deployedService, type SwarmSurvey } from "./translate/inputs.ts";
-import { ADOPTION_PREFIX } from "./translate/mounts.ts";
+import { ADOPTION_PREFIX } from "../../base/stacks/uses.ts";
 import type { ComposeProject } from "./translate/project.ts";
 
 const NODE_TIMEOUT_MS = 15_000;

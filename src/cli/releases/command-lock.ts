@@ -1,9 +1,10 @@
 /** What `skein deploy` and `skein rollback` do around their changes: wait for their turn, ask, and await the result. */
 import { hostname, userInfo } from "node:os";
-import type { EngineAddress } from "../../base/engine-client.ts";
+import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { conflict } from "../../base/errors.ts";
 import { printableLine } from "../../base/quoting.ts";
-import { DeployLock } from "../../base/stacks/deploy-lock.ts";
+import { DeployLock, type NewRelease } from "../../base/stacks/deploy-lock.ts";
+import { deployChange } from "../../base/stacks/release-event.ts";
 import { holderText } from "../../base/stacks/types.ts";
 import { confirmChange } from "../confirm.ts";
 import { writeStderr, writeStdout } from "../output.ts";
@@ -48,6 +49,22 @@ export class CommandLock extends DeployLock {
       process.on(signal, this.#onSignal);
       scratch?.outlast(signal);
     }
+  }
+
+  /** The release itself is in the history, so an event that cannot be stored does not fail the command. */
+  async storeEvent(action: "deploy" | "deploy-failed" | "rollback", change: string): Promise<void> {
+    const attributes = { name: this.#stack, by: `${localUser()}@${hostname()}`, from: "the command line", change };
+    const body = { type: "stack", action, id: this.#stack, attributes };
+    await call(this.#target, { method: "POST", path: "/skein/v1/events", body }).catch(() => {});
+  }
+
+  override async release(start: NewRelease, apply: () => Promise<void>): Promise<number> {
+    const number = await super.release(start, apply).catch(async (error) => {
+      await this.storeEvent("deploy-failed", deployChange(start.changed));
+      throw error;
+    });
+    await this.storeEvent("deploy", deployChange(start.changed));
+    return number;
   }
 
   awaitTurn(step: "take" | "probe" = "take"): Promise<void> {

@@ -4,6 +4,7 @@ import { invalid } from "../../base/errors.ts";
 import { list, str, struct } from "../../base/go-json.ts";
 import { domainsOf } from "../../base/net/https-labels.ts";
 import { shellWord } from "../../base/quoting.ts";
+import { rollbackChange } from "../../base/stacks/release-event.ts";
 import { loadStack, previewRollback, type RunningStack } from "../../base/stacks/running.ts";
 import { type RollbackChoice, type RollbackPlan, releaseResultText, undecidedText } from "../../base/stacks/types.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
@@ -99,6 +100,7 @@ export async function rollBackStack(target: EngineAddress, stack: string, given:
     await (flags.yes ? lock.awaitTurn() : lock.confirm(`Roll ${stack} back to release ${number}?`));
     const release = await lock.rollBack(given, plan.fingerprint);
     if (release) {
+      await lock.storeEvent("rollback", rollbackChange(plan));
       writeStdout(`Rolling back ${stack}, as release ${release.number}\n`);
       const isReady = await lock.awaitRelease(flags, release.awaited);
       const sites = plan.services.filter(({ after }) => domainsOf(deployedSpec(after, "").Labels).length > 0);

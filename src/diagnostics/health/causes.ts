@@ -1,5 +1,4 @@
 /** Sets `causedBy` on findings whose cause is known. Findings that merely occur together are not linked. Pure. */
-import { shellWord } from "../../base/quoting.ts";
 import type { ServiceRow } from "../rows/types.ts";
 import type { Finding } from "./types.ts";
 
@@ -37,10 +36,7 @@ export function withServiceCauses(
 /** A placement is not at fault if the node that fits it is only unavailable. */
 function remedyGiven(cause: Finding, { code, remedy }: Finding): string {
   if (code !== "service-placement" || cause.id !== `node/${cause.about}`) return remedy;
-  const action =
-    cause.code === "node-inactive"
-      ? `Run \`docker node update --availability active ${shellWord(cause.name)}\``
-      : `Bring ${cause.name} back`;
+  const action = cause.code === "node-inactive" ? `Run \`${cause.remedy.split("`")[1]}\`` : `Bring ${cause.name} back`;
   return `${action}, or provide another node that fits the service.`;
 }
 

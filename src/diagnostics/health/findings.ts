@@ -23,6 +23,8 @@ type Observed<Code extends ProblemCode> = Record<
   readonly what: string;
   /** Lowers the severity by one step. */
   readonly isMild?: boolean;
+  /** Other values for the placeholders inside a command. */
+  readonly inCommands?: Readonly<Record<string, string | undefined>>;
 };
 
 /** Builds a problem of this host and fills in its remedy. Values inside a backquoted command are shell-quoted. */
@@ -36,7 +38,7 @@ export function problem<Code extends ProblemCode>(code: Code, observed: Observed
     text: observed.what,
     remedy: remedy.replace(/\{(\w+)\}/g, (_, word: string, at: number) => {
       const isInCommand = remedy.slice(0, at).split("`").length % 2 === 0;
-      return isInCommand ? shellWord(String(words[word])) : String(words[word]);
+      return isInCommand ? shellWord(observed.inCommands?.[word] ?? String(words[word])) : String(words[word]);
     }),
   };
 }

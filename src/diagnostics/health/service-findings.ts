@@ -67,7 +67,7 @@ function taskFinding(service: ServiceState): Finding | undefined {
   const wanted = service.wanted - completed;
   if (completed > 0 && wanted === 0 && verdict.state !== "failed") return undefined;
   const subject = aboutService(service.id, service.name);
-  const place = { slot: dataWait?.slot ?? "", node: dataWait?.node ?? "" };
+  const place = { slot: dataWait?.slot ?? "", node: dataWait?.node ?? "", inCommands: { node: dataWait?.nodeId } };
   const isShort = running < wanted;
   const release = releaseText(service);
   const crashes = failures >= CRASH_LOOP_FAILURES ? `failed ${failures} times within the hour` : "";

@@ -7,7 +7,7 @@ import { nodesWithoutIpv6Warning } from "../../swarm/manager/deciding/overlay/ov
 import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
 import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/status/conditions.ts";
 import { isDuplicateText } from "../../swarm/status/duplicates.ts";
-import { nameOf } from "../../swarm/status/names.ts";
+import { nameOf, nodeNameOf, nodeReference } from "../../swarm/status/names.ts";
 import { returnedHosts } from "../../swarm/status/removal.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { nodeRow, type ServiceState, serviceState } from "../rows/rows.ts";
@@ -32,17 +32,22 @@ export function quorumOf(nodes: readonly Node[]) {
 const RUNNING_MANAGER_REMEDY =
   "Its daemon still reports to the leader. See `docker info` and `journalctl -u skeind` there, and allow TCP port 2377 between the managers.";
 
-function nodeFinding(node: Node, spare: number): Finding | undefined {
+const inCommandsOf = (node: Node, nodes: readonly Node[]) => ({
+  name: nodeReference(node.id, nodeNameOf(node), nodes),
+});
+
+function nodeFinding(node: Node, spare: number, nodes: readonly Node[]): Finding | undefined {
   const { reachable, state, message, availability } = nodeRow(node, []);
+  if (reachable !== false && state === "ready" && availability === "active") return undefined;
+  const inCommands = inCommandsOf(node, nodes);
   if (reachable === false) {
     const why = spare > 0 ? `${count(spare, "more manager")} may fail` : "if one more fails, nothing can be changed";
-    const found = finding("manager-unreachable", subjectOf(node), { what: "manager is not reachable", why });
+    const found = finding("manager-unreachable", subjectOf(node), { what: "manager is not reachable", why, inCommands });
     return state === "ready" ? { ...found, remedy: RUNNING_MANAGER_REMEDY } : found;
   }
-  if (state !== "ready") return finding("node-down", subjectOf(node), { what: `node is ${state}`, why: message });
-  return availability === "active"
-    ? undefined
-    : finding("node-inactive", subjectOf(node), { what: `set to ${availability}` });
+  if (state !== "ready")
+    return finding("node-down", subjectOf(node), { what: `node is ${state}`, why: message, inCommands });
+  return finding("node-inactive", subjectOf(node), { what: `set to ${availability}`, inCommands });
 }
 
 /** Converts the warnings of a manager's store to findings. */
@@ -74,7 +79,7 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
   const unfit = { encryption: skippedNodes(swarm.networks(), nodes), ipv6: nodesWithoutIpv6Warning(nodes) };
   const findings = [
     ...nodes.flatMap((node) => {
-      const found = nodeFinding(node, spare);
+      const found = nodeFinding(node, spare, nodes);
       return found ? { ...found, id: `node/${node.id}` } : [];
     }),
     ...nodes.flatMap((node) => {
@@ -97,6 +102,7 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
       finding("migration-waiting", subjectOf(node), {
         what: "the migration of the swarm's store waits for this manager to start with the new version of Skein",
         key: "migration",
+        inCommands: inCommandsOf(node, nodes),
       }),
     ),
     ...swarm

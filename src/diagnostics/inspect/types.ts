@@ -152,6 +152,8 @@ export interface PlanView {
   readonly down?: Readonly<Record<string, number>>;
   /** The data that a service's new tasks would no longer see; absent if there is none. */
   readonly leftData?: readonly string[];
+  /** The warnings that the update of a service would return; absent if there are none. */
+  readonly warnings?: readonly string[];
   /** The pinned slots whose update waits until they are moved or released. `stay` includes their tasks. */
   readonly waiting?: readonly { readonly task: string; readonly reason: string }[];
   /**
@@ -193,7 +195,8 @@ export interface LogRow {
 }
 
 /** A `warning` says that lines are missing, and a `note` that some may be. */
-export type LogDocument = LogRow | { readonly warning: string } | { readonly note: string };
+export type LogDocument =
+  LogRow | { readonly warning: string; readonly nodeId?: string } | { readonly note: string; readonly nodeId?: string };
 
 /** A service after `pin` or `unpin`. */
 export interface ServicePinView {

@@ -17,6 +17,9 @@ import { isDirty, tasksBySlot } from "../../swarm/manager/deciding/plan/tasks/ta
 import { isOver, isDesiredRunning, stateOf, isJob, isLost, isSkeinNode } from "../../swarm/manager/common/tasks.ts";
 import { serviceStatuses, taskError } from "../../swarm/status/service-status.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
+import { hasNoReplicas } from "../../swarm/manager/deciding/jobs/record.ts";
+import { memoize } from "../../base/collections/memo.ts";
+import { isSameServiceSpec } from "../../swarm/releases/restored-spec.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import { isFinishedScript } from "../../swarm/manager/deciding/plan/tasks/one-shot.ts";
@@ -137,6 +140,16 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
   };
 }
 
+/** Whether a rollback would change a setting, or end a restart that is under way. */
+const hasEarlierSpec = memoize(({ spec, previousSpec, updateStatus }: Service): boolean => {
+  if (!spec || !previousSpec?.task) return false;
+  const isUnderWay = [UpdateStatus_UpdateState.UPDATING, UpdateStatus_UpdateState.PAUSED].includes(
+    updateStatus?.state ?? 0,
+  );
+  const forceUpdate = (isUnderWay ? previousSpec : spec).task?.forceUpdate ?? 0n;
+  return !isSameServiceSpec(spec, { ...previousSpec, task: { ...previousSpec.task, forceUpdate } });
+});
+
 export function serviceRow(service: Service, tasks: readonly Task[], lookups: SwarmRows): ServiceRow {
   const state = serviceState(service, tasks, lookups);
   return {
@@ -150,7 +163,8 @@ export function serviceRow(service: Service, tasks: readonly Task[], lookups: Sw
     }),
     ports: (service.endpoint?.ports ?? []).map(portOf),
     version: Number(service.meta?.version?.index ?? 0n),
-    canRollBack: service.previousSpec !== undefined && (!state.job || keepsRun(service.spec, service.previousSpec)),
+    canRollBack: hasEarlierSpec(service) && (!state.job || keepsRun(service.spec, service.previousSpec)),
+    ...(hasNoReplicas(service.spec) && { isIdleJob: true }),
     updatedAt: msOf(service.meta?.updatedAt),
     ...pinnedImagesOf(service, lookups),
   };

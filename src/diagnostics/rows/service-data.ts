@@ -14,7 +14,7 @@ import { stays } from "../../swarm/manager/deciding/records/pinned.ts";
 import { isDesiredRunning, isJob, isLost, isRefused } from "../../swarm/manager/common/tasks.ts";
 import { isUnderWay } from "../../swarm/manager/deciding/records/move.ts";
 import { isHeldPin } from "../../swarm/manager/deciding/records/volume.ts";
-import { nodeNameOf } from "../../swarm/status/names.ts";
+import { nodeNameOf, nodeReference } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { ownsItsVolumes } from "../../swarm/volumes/stateful-slots.ts";
 import { anonymousPaths, isStateful } from "../../swarm/volumes/storage.ts";
@@ -30,14 +30,14 @@ export const volumeRecordsOf = (control: Pick<ControlApi, "cluster" | "pins">): 
 export function serviceData(
   service: Service,
   tasks: readonly Task[],
-  lookups: { readonly node: (id: string) => Node | undefined; readonly volumes: () => VolumeRecords },
+  lookups: { node(id: string): Node | undefined; nodes(): readonly Node[]; volumes(): VolumeRecords },
 ): Pick<ServiceRow, "data" | "dataWait" | "anonymousPaths"> {
   if (!stays(service)) {
     const hasState = tasks.some((task) => isDesiredRunning(task) && isStateful(task)) && ownsItsVolumes(service);
     return hasState ? { data: "unpinned" } : {};
   }
   const { moves, pins } = lookups.volumes();
-  const world = { service, moves, pins: () => pins, node: lookups.node };
+  const world = { service, moves, pins: () => pins, node: lookups.node, nodes: lookups.nodes };
   const waits = isJob(service) ? [] : tasks.filter(isDesiredRunning).flatMap((task) => waitOf(task, world) ?? []);
   // A slot that is down matters more than one whose update waits.
   const [first] = waits.sort((a, b) => Number(a.cause === "update") - Number(b.cause === "update") || a.slot - b.slot);
@@ -46,7 +46,10 @@ export function serviceData(
 }
 
 /** Explains why a pinned task cannot be scheduled or updated, if the location of its data is the reason. */
-function waitOf(task: Task, world: PinInputs & Pick<VolumeRecords, "moves">): DataWaitRow | undefined {
+function waitOf(
+  task: Task,
+  world: PinInputs & Pick<VolumeRecords, "moves"> & { nodes(): readonly Node[] },
+): DataWaitRow | undefined {
   const slot = Number(task.slot);
   const waiting = dataWait(task, world);
   if (!isRefused(task)) return waiting && { slot, node: nodeNameOf(waiting.node), cause: "update" };
@@ -55,7 +58,9 @@ function waitOf(task: Task, world: PinInputs & Pick<VolumeRecords, "moves">): Da
     const isMoving = world.moves.some((move) => isUnderWay(move) && move.volumes.includes(pin.source));
     if (pin.provisional || isMoving) continue;
     const node = world.node(pin.nodeId);
-    const place = { slot, node: nodeNameOf(node) || pin.hostname };
+    const name = nodeNameOf(node) || pin.hostname;
+    const isAmbiguous = nodeReference(pin.nodeId, name, world.nodes()) !== name;
+    const place = { slot, node: name, ...(isAmbiguous && { nodeId: pin.nodeId }) };
     if (isHeldPin(pin)) return { ...place, cause: "held" };
     if (pin.displaced || isLost(node)) return { ...place, cause: "lost" };
     if (node?.spec?.availability !== NodeSpec_Availability.ACTIVE) return { ...place, cause: "inactive" };

@@ -42,6 +42,8 @@ export interface ServiceRow {
   /** The object's version, which updates require. */
   readonly version: number;
   readonly canRollBack: boolean;
+  /** Set for a job with zero replicas, which runs only on request. */
+  readonly isIdleJob?: boolean;
   readonly updatedAt: number;
   /**
    * The images to which the current and the previous spec are pinned, one per platform. A spec is pinned to a manager's
@@ -105,6 +107,8 @@ export interface VerdictList {
 export interface DataWaitRow {
   readonly slot: number;
   readonly node: string;
+  /** Set if another node has the same name. */
+  readonly nodeId?: string;
   /**
    * With `update`, the slot keeps its previous version. Otherwise it is down: the node is drained or paused
    * (`inactive`), `excluded` by a constraint or `lost`, or the slot is `held` for a restore.

@@ -67,7 +67,7 @@ export function createNetworks(ctx: EngineContext): Networks {
             "cannot create a multi-host network from a worker node. Please create the network from a manager node.",
           );
         }
-        return { Id: await swarm.networks.create(request), Warning: "" };
+        return await swarm.networks.create(request);
       }
       const misplaced = labelOfGroup(request.Labels, "skein.policy");
       if (misplaced) throw invalid(`${misplaced} needs an overlay network: policy is not enforced on local networks`);

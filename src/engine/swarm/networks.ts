@@ -15,6 +15,7 @@ import type { SwarmNetworkSource, SwarmNetworkView, TaskAttachment } from "../ty
 import { taskAttachments } from "./attachments.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import { fromNetworkCreate, isPredefined, toNetworkSpec } from "./network-spec.ts";
+import { subnetWarning } from "./subnet-warning.ts";
 import { isIngress } from "../../swarm/specs/ingress.ts";
 
 /** How long a task waits for this node's load balancer addresses before it fails. */
@@ -76,7 +77,7 @@ export class SwarmNetworks implements SwarmNetworkSource {
       .find(({ spec }) => spec.id === ref || spec.name === ref);
   }
 
-  async create(request: NetworkCreate): Promise<string> {
+  async create(request: NetworkCreate): Promise<{ Id: string; Warning: string }> {
     const node = this.#options.node();
     if (!node || node.local().state === "inactive") {
       throw unavailable(
@@ -86,7 +87,8 @@ export class SwarmNetworks implements SwarmNetworkSource {
     const control = node.control();
     const network = await control.createNetwork(fromNetworkCreate(request));
     await this.#allocated(control, network.id);
-    return network.id;
+    const subnets = network.spec?.ipam?.configs.map(({ subnet }) => subnet) ?? [];
+    return { Id: network.id, Warning: subnetWarning(subnets, control.nodes()) };
   }
 
   /**

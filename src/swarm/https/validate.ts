@@ -117,9 +117,9 @@ export function proxyNetworkProblem({ annotations, attachable }: NetworkSpec): s
 const usersByLabel = (label: SecretLabel, secretId: string, view: Reader): Service[] =>
   view.all("service").filter(({ spec }) => labelledSecret(labelsOf(spec), label, secretIn(view))?.id === secretId);
 
-/** The services whose labels name this secret. */
-export const siteSecretUsers = (secretId: string, view: Reader): Service[] =>
-  secretLabels.flatMap((label) => usersByLabel(label, secretId, view));
+/** The IDs of the secrets that a spec's labels name. */
+export const siteSecretsOf = (spec: ServiceSpec | undefined, view: Reader): string[] =>
+  secretLabels.flatMap((label) => labelledSecret(labelsOf(spec), label, secretIn(view))?.id ?? []);
 
 /** Why the data must not become the new content of a secret that a site uses. */
 export function siteSecretProblem(secret: Secret, data: Uint8Array, view: Reader): string | undefined {

@@ -85,6 +85,8 @@ export const storedReleases = (source: ReleaseSource, stack: string): ReleaseRec
 export const restorableSpecs = (release: ReleaseRecord): ServiceSpec[] =>
   (release.services ?? []).map(savedSpec).filter((spec) => !isJob({ spec }) || scheduleOf(spec));
 
+export const allReleases = (source: ReleaseSource): ReleaseRecord[] =>
+  source.internalSecrets(RELEASE_PREFIX).map(({ data }) => decodeRelease(data));
+
 /** The specs of all stacks' releases, whose secrets, configs and images must survive pruning. */
-export const retainedSpecs = (source: ReleaseSource): ServiceSpec[] =>
-  source.internalSecrets(RELEASE_PREFIX).flatMap(({ data }) => restorableSpecs(decodeRelease(data)));
+export const retainedSpecs = (source: ReleaseSource): ServiceSpec[] => allReleases(source).flatMap(restorableSpecs);

@@ -63,7 +63,7 @@ function isApplicationImage(own: ServiceSpec, stack: readonly ServiceSpec[], sta
   return stack.some((spec) => repositoryIn(spec) === repositoryIn(own) && isEvidence(spec));
 }
 
-const referencesIn = (spec: ServiceSpec | undefined) => {
+export const referencesIn = (spec: ServiceSpec | undefined) => {
   const { secrets = [], configs = [] } = containerOf(spec?.task) ?? {};
   return [
     ...secrets.map(({ secretId, secretName }) => ({ kind: "secret" as const, id: secretId, name: secretName })),

@@ -38,6 +38,8 @@ export interface MoveView {
    */
   readonly state: "waiting" | "starting" | "stopping" | "moved" | "stopped" | "pending" | "failed" | "cancelled";
   readonly detail: string;
+  /** Set if the move has failed only because its node is down: how far the replacement has got. */
+  readonly replacement?: Pick<MoveView, "state" | "detail">;
 }
 
 export interface MoveProgress {
@@ -90,11 +92,11 @@ interface Operation {
   readonly caused: (origin: TaskOrigin) => boolean;
 }
 
-type MoveState = Pick<MoveView, "state" | "detail">;
+type MoveState = Pick<MoveView, "state" | "detail" | "replacement">;
 
 /** `settledAt` is when the last of the operation's successful replacements started. */
 function stateOfMove(
-  { from, old, later }: SlotMove,
+  { name, from, old, later }: SlotMove,
   isDrain: boolean,
   settledAt: number,
   swarm: Swarm,
@@ -109,9 +111,10 @@ function stateOfMove(
     return { state: "waiting", detail: old.waitReason };
   }
   if (old && isOnNode(old)) {
-    return isLost(swarm.node(from))
-      ? { state: "failed", detail: "its node is down, so the task may still be running" }
-      : { state: "stopping", detail: "" };
+    if (!isLost(swarm.node(from))) return { state: "stopping", detail: "" };
+    const stopped = { ...old, status: old.status && { ...old.status, state: TaskState.SHUTDOWN } };
+    const replacement = stateOfMove({ name, from, old: stopped, later }, isDrain, settledAt, swarm, now);
+    return { state: "failed", detail: "its node is down, so the task may still be running", replacement };
   }
   const result = next ?? last;
   if (result && hasSucceeded(result, swarm, now)) {

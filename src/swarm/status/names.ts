@@ -9,5 +9,9 @@ export const nodeNameOf = (node: Node | undefined): string =>
 export const nodeNameById = (swarm: { node(id: string): Node | undefined }, id: string): string =>
   nodeNameOf(swarm.node(id)) || id;
 
+/** What selects a node in a command. A host that has joined again shares its name with its former node. */
+export const nodeReference = (id: string, name: string, nodes: readonly Node[]): string =>
+  nodes.some((other) => other.id !== id && nodeNameOf(other) === name) ? id : name;
+
 /** What `service ps` shows for the pending tasks of a stopped service. */
 export const stoppedText = "the service is stopped; skein compose start or skein deploy starts it";

@@ -1,4 +1,5 @@
 /** Translates volumes, bind mounts and tmpfs mounts. */
+import { ADOPTION_PREFIX } from "../../../base/stacks/uses.ts";
 import { posix } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { mountAsContent } from "./contents.ts";
@@ -17,9 +18,6 @@ import { allowedNodeIds } from "./nodes.ts";
 import { bindDevice, usePath } from "./paths.ts";
 import { type ComposeMount, volumeAt } from "./project.ts";
 import { keepsFirstSlot, type ReplicaVolumes, volumePerSlot } from "./replica-volumes.ts";
-
-/** The name prefix of the configs that record which anonymous volume a service has taken over from Compose. */
-export const ADOPTION_PREFIX = "adopted-volume";
 
 const cleanPath = (path: string): string => posix.resolve("/", path);
 const existingMounts = ({ existing }: ServiceDraft) => existing?.TaskTemplate.ContainerSpec.Mounts ?? [];

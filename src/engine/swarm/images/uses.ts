@@ -5,6 +5,8 @@ import type { ContainerSpec, ServiceSpec, TaskSpec } from "#proto/docker/swarmki
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
 import { digestPattern, normalise, parseReference, repositoryOf } from "../../../base/image-reference.ts";
+import type { ResourceUse } from "../../../base/stacks/uses.ts";
+import { nameOf } from "../../../swarm/status/names.ts";
 import { hasFeature } from "../../../swarm/specs/features.ts";
 import { containerOf, isImmutable } from "../../../swarm/specs/image-pin.ts";
 import { isJob, isOnNode, isOver, stateOf } from "../../../swarm/manager/common/tasks.ts";
@@ -51,16 +53,36 @@ export function localNamesOf({ image, imagePin, registryImage }: ContainerSpec):
   return names;
 }
 
+/** What the services run or roll back to, and what their unfinished tasks run. */
+const currentSpecs = (services: readonly Service[], tasks: readonly Task[]) => [
+  ...services.flatMap((service) =>
+    [...specsInUse(service), service.previousSpec].map((spec) => ({ service: nameOf(service), spec: spec?.task })),
+  ),
+  ...tasks
+    .filter((task) => !isOver(task))
+    .map(({ serviceAnnotations, spec }) => ({ service: serviceAnnotations?.name ?? "", spec })),
+];
+
+/** The references by which `usesOf` finds an image pinned, named or needed by a rollback, each with its service. */
+export const imageReferences = (
+  services: readonly Service[],
+  tasks: readonly Task[],
+  released: readonly ServiceSpec[],
+): ResourceUse[] =>
+  [
+    ...currentSpecs(services, tasks),
+    ...released.map((spec) => ({ service: nameOf({ spec }), spec: spec.task })),
+  ].flatMap(({ service, spec }) =>
+    referencesOf(spec).map((reference) => ({ reference, service, isPinned: isPinned(spec) })),
+  );
+
 export function usesOf(
   images: readonly { id: string; names: readonly string[] }[],
   services: readonly Service[],
   tasks: readonly Task[],
   released: readonly ServiceSpec[] = [],
 ): ImageUses {
-  const current = [
-    ...services.flatMap((service) => [...specsInUse(service), service.previousSpec].map((spec) => spec?.task)),
-    ...tasks.filter((task) => !isOver(task)).map(({ spec }) => spec),
-  ];
+  const current = currentSpecs(services, tasks).map(({ spec }) => spec);
   const matching = (specs: readonly (TaskSpec | undefined)[]) => {
     const references = new Set(specs.flatMap(referencesOf));
     return images

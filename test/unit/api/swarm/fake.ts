@@ -176,9 +176,10 @@ export class FakeSwarm {
   }
 
   readonly control: ControlApi = {
-    draft: () => {
-      throw unavailable("the fake has no dry runs");
-    },
+    draft: () => ({
+      ...this.control,
+      updateService: async (id, _version, spec) => ({ ...(this.services.get(id) ?? create(ServiceSchema)), spec }),
+    }),
     cluster: () => {
       if (!this.cluster) throw unavailable("This node is not a swarm manager.");
       return this.cluster;
@@ -294,6 +295,7 @@ export class FakeSwarm {
       }),
     removeSecret: async (id) => void this.secrets.delete(id),
     internalSecrets: () => [],
+    contentUses: () => new Map(),
     putInternalSecret: () => Promise.reject(new Error("the fake has no internal secrets")),
     configs: () => [...this.configs.values()],
     config: (id) => this.configs.get(id),

@@ -4,7 +4,12 @@ import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { VolumeMove_Phase, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeStatus_State, Mount_Type, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
+import {
+  NodeDescriptionSchema,
+  NodeStatus_State,
+  Mount_Type,
+  UpdateConfig_FailureAction,
+} from "#proto/docker/swarmkit/types_pb.js";
 import { withMissingNodes } from "../../../../src/api/swarm/missing-logs.ts";
 import { AsyncQueue } from "../../../../src/base/async.ts";
 import { createLogger } from "../../../../src/base/log.ts";
@@ -68,6 +73,18 @@ for (const [name, fault] of Object.entries({
     assert.deepEqual(countServices(world.states()), { well: 1, down: 5, total: 6 });
   });
 }
+
+test("a remedy's command has a node's ID if another node has its name", async (t) => {
+  const world = await swarm(t);
+  await world.setNode("n2", { state: DOWN });
+  const nodes = world.control
+    .nodes()
+    .map((node) => ({ ...node, description: create(NodeDescriptionSchema, { hostname: "twin" }) }));
+  const remedyAmong = (given: typeof nodes) =>
+    swarmFindings({ ...world.control, nodes: () => given }, []).find(({ code }) => code === "node-down")?.remedy ?? "";
+  assert.match(remedyAmong(nodes), /`[^`]* n2\b[^`]*`/);
+  assert.match(remedyAmong(nodes.filter(({ id }) => id === "n2")), /`[^`]* twin\b[^`]*`/);
+});
 
 test("a failure from which a slot has recovered is not the reason for its next outage", async (t) => {
   const world = await swarm(t);
@@ -180,8 +197,8 @@ test("a followed log names the nodes of its tasks as they go and return", async 
   batches.push(1);
   batches.end();
   assert.deepEqual(await reading, [
-    "node n2 is down, so its lines are missing",
-    "node n2 is back, and its lines are included again",
+    { nodeId: "n2", text: "node n2 is down, so its lines are missing" },
+    { nodeId: "n2", text: "node n2 is back, and its lines are included again" },
     1,
   ]);
 });

@@ -66,6 +66,6 @@ test("an image's volume is named if it is the only storage, or is about to be co
   assert.match(anonymousDataWarnings(service(), tasks()).join(), /does not cover the anonymous volume at \/var\/db/);
   assert.equal(anonymousDataWarnings(service(mount("data")), tasks(mount("data"))).length, 0);
   assert.equal(anonymousDataWarnings(service(mount("data", "/var/db")), tasks(mount("data"))).length, 1);
-  const lookups = { node: () => undefined, volumes: () => ({ moves: [], pins: [] }) };
+  const lookups = { node: () => undefined, nodes: () => [], volumes: () => ({ moves: [], pins: [] }) };
   assert.deepEqual(serviceData(service(), tasks(), lookups), { data: "pinned", anonymousPaths: ["/var/db"] });
 });

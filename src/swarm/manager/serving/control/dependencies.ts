@@ -1,12 +1,6 @@
 /** The control API for secrets and configs. They are immutable except for their labels; a stack adds versions. */
 import { create, equals } from "@bufbuild/protobuf";
-import {
-  type Config,
-  ConfigSchema,
-  type Secret,
-  SecretSchema,
-  type Service,
-} from "#proto/docker/swarmkit/objects_pb.js";
+import { type Config, ConfigSchema, type Secret, SecretSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   type ConfigSpec,
   ConfigSpecSchema,
@@ -16,16 +10,15 @@ import {
 import { type Annotations, DriverSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { notFound } from "../../../../base/errors.ts";
 import { swarmId } from "../../../../base/id.ts";
-import { siteSecretProblem, siteSecretUsers } from "../../../https/validate.ts";
+import { siteSecretProblem } from "../../../https/validate.ts";
+import { nameOf } from "../../../status/names.ts";
 import { internalSecret, internalSecrets, putInternalSecret, visibleObject } from "../../../store/internal-secrets.ts";
 import type { ObjectOf } from "../../../store/objects.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import type { ControlApi } from "../../../types.ts";
-import { tasksKeptWithData } from "../../deciding/volumes/index.ts";
-import { dependenciesOf } from "../../common/tasks.ts";
-import { specsInUse } from "../../deciding/jobs/record.ts";
 import { outOfSequence, rpcError } from "../../common/errors.ts";
+import { contentsInUse, contentUses } from "./content-uses.ts";
 import { atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { checkFileName } from "../../deciding/validation/specs.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
@@ -58,6 +51,7 @@ type Half = Pick<
   | "createConfig"
   | "updateConfig"
   | "removeConfig"
+  | "contentUses"
 >;
 
 export function dependencyApi(store: ObjectStore): Half {
@@ -70,7 +64,9 @@ export function dependencyApi(store: ObjectStore): Half {
     store.updateForUser((tx) => {
       const object = tx.get(kind, id);
       if (!object) throw rpcError("NotFound", `could not find ${kind} ${id}`);
-      const users = usersOf(kind, id, tx);
+      const users = tx
+        .all("service")
+        .flatMap((service) => (contentsInUse(service, tx).includes(id) ? nameOf(service) : []));
       if (users.length > 0) {
         const noun = users.length === 1 ? "service" : "services";
         const name = object.spec?.annotations?.name;
@@ -131,6 +127,7 @@ export function dependencyApi(store: ObjectStore): Half {
       return get("config", id);
     },
     removeConfig: remove("config"),
+    contentUses: () => contentUses(store.view),
   };
 }
 
@@ -186,18 +183,4 @@ function update<K extends VersionedKind>(
   tx.update(kind, annotated(object, { name: versionName(kind, name, tx) }, name));
   if (earlier) tx.update(kind, annotated(earlier, { name, labels }, ""));
   else tx.create(kind, fresh());
-}
-
-/** Names of the services that use a secret or config. */
-function usersOf(kind: "secret" | "config", id: string, tx: Transaction): string[] {
-  const specsOf = (service: Service) => [
-    ...specsInUse(service).map(({ task }) => task),
-    ...tasksKeptWithData(service, tx).map(({ spec }) => spec),
-  ];
-  const uses = tx
-    .all("service")
-    .filter((service) => specsOf(service).some((task) => dependenciesOf(task)[`${kind}s`].includes(id)));
-  return [...new Set([...uses, ...(kind === "secret" ? siteSecretUsers(id, tx) : [])])].map(
-    (service) => service.spec?.annotations?.name ?? service.id,
-  );
 }

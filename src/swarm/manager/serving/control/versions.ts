@@ -8,14 +8,12 @@ import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { Logger } from "../../../../base/log.ts";
 import { STACK_LABEL } from "../../../../base/policy/identity.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
-import { retainedSpecs } from "../../../releases/records.ts";
-import { internalSecrets } from "../../../store/internal-secrets.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import type { ControlApi } from "../../../types.ts";
 import { ReconcileLoop } from "../../common/loop.ts";
 import { isOver, dependenciesOf } from "../../common/tasks.ts";
-import { specsInUse } from "../../deciding/jobs/record.ts";
+import { contentUses } from "./content-uses.ts";
 
 export type VersionedKind = "secret" | "config";
 
@@ -90,14 +88,7 @@ const versionsIn = (view: Reader) =>
 function unusedVersions(view: Reader): { kind: VersionedKind; id: string }[] {
   const versions = versionsIn(view);
   if (versions.length === 0) return [];
-  const specs = new Set([
-    ...view
-      .all("service")
-      .flatMap((service) => [...specsInUse(service), service.previousSpec].map((spec) => spec?.task)),
-    ...retainedSpecs({ internalSecrets: (prefix) => internalSecrets(view, prefix) }).map(({ task }) => task),
-    ...view.all("task").flatMap((task) => (isOver(task) ? [] : [task.spec])),
-  ]);
-  const used = new Set([...specs].map(dependenciesOf).flatMap(({ secrets, configs }) => [...secrets, ...configs]));
+  const used = contentUses(view);
   return versions.filter(({ id }) => !used.has(id));
 }
 

@@ -139,5 +139,10 @@ test("the logs of removed tasks are requested from every node that may have some
   await assert.rejects(Array.fromAsync(broker.subscribe(selector, all, signal)), /reasons: node up is not available$/);
   const swarm = { nodes: () => nodes, tasks: () => [] };
   assert.deepEqual(unaskedNodes(swarm, selector, plain), []);
-  assert.match(unaskedNodes(swarm, selector, all).join(), /^node two is down[^,]*, their lines are missing$/);
+  assert.match(
+    unaskedNodes(swarm, selector, all)
+      .map(({ text }) => text)
+      .join(),
+    /^node two is down[^,]*, their lines are missing$/,
+  );
 });

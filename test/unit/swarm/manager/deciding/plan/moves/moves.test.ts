@@ -48,6 +48,18 @@ for (const [order, parallelism, expected] of [
   });
 }
 
+test("the drain of a node that is down fails, and says which tasks run elsewhere", async (t) => {
+  const world = await swarm(t);
+  await world.deploy("web", 1);
+  await world.grow();
+  world.frozen.add("n1");
+  await world.setNode("n1", { state: NodeStatus_State.DOWN });
+  await world.setAvailability("n1", DRAIN);
+  await world.run(60_000);
+  const { outcome, moves } = world.drainView();
+  assert.deepEqual([outcome, moves.map(({ replacement }) => replacement?.state)], ["failed", ["moved"]]);
+});
+
 test("a drain waits the update delay between moves", async (t) => {
   const world = await swarm(t);
   const web = await world.deploy("web", 2, { update: { parallelism: 1n, delay: { seconds: 30n } } });
