@@ -85,7 +85,7 @@ export function useApi<T>(path: string, when: unknown = 0, everyMs = REFRESH_MS)
   const [result, set] = useState({ value: undefined as T | undefined, error: "", at: 0, key: "" });
   const [round, refresh] = useReducer<number, void>((n) => n + 1, 0);
   useLoading(path !== "" && result.value === undefined && result.error === "");
-  useStaleNotice(path !== "" && result.error !== "" ? result.at : 0, result.error);
+  useStaleNotice(result.at, path !== "" && result.at > 0 ? result.error : "");
   const isFetching = useRef(false);
   useEffect(() => {
     if (path === "") return;
@@ -120,4 +120,11 @@ export function useApi<T>(path: string, when: unknown = 0, everyMs = REFRESH_MS)
     };
   }, [result, everyMs, path === ""]);
   return { ...result, isCurrent: result.key === key, refresh };
+}
+
+/** Like `useApi`, for a part of the page that has no place for an error. The page's notice shows it instead. */
+export function useQuietApi<T>(...request: Parameters<typeof useApi>): Omit<Loadable<T>, "error"> {
+  const result = useApi<T>(...request);
+  useStaleNotice(0, request[0] !== "" && result.at === 0 ? result.error : "");
+  return result;
 }

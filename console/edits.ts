@@ -23,7 +23,8 @@ const entryKeys: Readonly<Record<string, (entry: unknown) => unknown>> = {
   Constraints: (entry) => entry,
   Mounts: (entry) => at(entry, "Target"),
   Networks: (entry) => at(entry, "Target"),
-  Ports: (entry) => `${at(entry, "TargetPort")}/${at(entry, "Protocol")}`,
+  // Several published ports may lead to one port of the tasks.
+  Ports: (entry) => `${at(entry, "PublishedPort") || `to ${at(entry, "TargetPort")}`}/${at(entry, "Protocol")}`,
   Secrets: (entry) => at(entry, "File", "Name"),
   Configs: (entry) => at(entry, "File", "Name"),
 };

@@ -1,5 +1,5 @@
 /**
- * The filter syntax of all lists. Plain text matches any column, `key:value` matches one column, and `-` negates a
+ * The filter syntax of all lists. Plain text matches any shown column, `key:value` matches one column, and `-` negates a
  * term. Matching is by substring, and quotes preserve spaces: `web state:failed -node:worker-1 "no such image"`. Pure.
  */
 export type Columns = Readonly<Record<string, string>>;
@@ -22,12 +22,13 @@ export function parseFilter(query: string, keys: readonly string[]): Term[] {
   );
 }
 
-export function matches(columns: Columns, terms: readonly Term[]): boolean {
+/** The `hidden` columns are not shown in these words, so only their keys select them. */
+export function matches(columns: Columns, terms: readonly Term[], hidden: Columns = {}): boolean {
   return terms.every(({ not, key, text }) => {
     const found =
       key === undefined
         ? Object.values(columns).some((value) => value.toLowerCase().includes(text))
-        : (columns[key] ?? "").toLowerCase().includes(text);
+        : (hidden[key] ?? columns[key] ?? "").toLowerCase().includes(text);
     return found !== not;
   });
 }

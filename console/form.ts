@@ -1,4 +1,6 @@
 /** Converts between a service spec and the text fields of the edit form. Pure. */
+import { familiar, isImageReference, splitDomain, splitReference } from "../src/base/image-reference.ts";
+import { reasonIn } from "./format.ts";
 import { at, isObject, put } from "./edits.ts";
 
 export interface Field {
@@ -37,18 +39,23 @@ export function unquoted(text: string): string {
 const quoted = (value: string): string =>
   value === unquoted(value.trim()) && !/\p{Cc}/u.test(value) ? value : JSON.stringify(value);
 
-/** Parses a line per item. An item whose line is unchanged retains what the line cannot express. */
+/**
+ * Parses a line per item. An item whose line is unchanged retains what the line cannot express. `parse` returns
+ * undefined for a comment.
+ */
 function parseLines<T>(
   text: string,
   before: readonly T[],
   format: (item: T) => string,
-  parse: (line: string) => T,
+  parse: (line: string) => T | undefined,
 ): T[] {
   const unchanged = Map.groupBy(before, (item) => format(item).trim());
-  return linesOf(text).map((line) => unchanged.get(line)?.shift() ?? parse(line));
+  return linesOf(text)
+    .map((line) => unchanged.get(line)?.shift() ?? parse(line))
+    .filter((item) => item !== undefined);
 }
 
-function itemLines<T>(path: readonly string[], format: (item: T) => string, parse: (line: string) => T) {
+function itemLines<T>(path: readonly string[], format: (item: T) => string, parse: (line: string) => T | undefined) {
   const itemsOf = (spec: unknown) => list(at(spec, ...path)) as readonly T[];
   return {
     read: (spec: unknown) => itemsOf(spec).map(format).join("\n"),
@@ -67,23 +74,38 @@ type Pair = readonly [name: string, value?: string | undefined];
 const pairText = ([name, value]: Pair): string =>
   (quoted(name) || '""') + (value === undefined ? "" : `=${quoted(value)}`);
 
-function parsePair(what: string, line: string): Pair {
-  const [name = "", value] = line.split(/=(.*)/s);
-  if (name.trim() === "") throw new Error(`invalid ${what} ${line}: expected name=value`);
-  return [unquoted(name.trim()), value === undefined ? value : unquoted(value.trim())];
+/** Reads a line as `--env-file` and `--label-file` do: it skips a comment, and refuses white space in a name. */
+function parsePair(what: string, line: string): Pair | undefined {
+  if (line.startsWith("#")) return undefined;
+  const [given = "", value] = line.split(/=(.*)/s);
+  const name = unquoted(given.trim());
+  if (name === "") throw new Error(`invalid ${what} ${line}: expected name=value`);
+  if (/\s/.test(name)) throw new Error(`invalid ${what} "${name}": a name cannot contain white space`);
+  return [name, value === undefined ? value : unquoted(value.trim())];
 }
 
-const variables = itemLines<string>(
-  [...container, "Env"],
+const variablesPath = [...container, "Env"];
+const variableLines = itemLines<string>(
+  variablesPath,
   (entry) => {
     const [name = "", value] = entry.split(/=(.*)/s);
     return pairText([name, value]);
   },
   (line) =>
     parsePair("variable", line)
-      .filter((part) => part !== undefined)
+      ?.filter((part) => part !== undefined)
       .join("="),
 );
+
+const variables = {
+  read: variableLines.read,
+  /** As with the CLI, the last value of a name replaces the others. */
+  write(spec: unknown, text: string): unknown {
+    const entries = list(at(variableLines.write(spec, text), ...variablesPath));
+    const byName = new Map(entries.map((entry) => [String(entry).split("=")[0], entry]));
+    return put(spec, variablesPath, byName.size > 0 ? [...byName.values()] : undefined);
+  },
+};
 
 const pairsOf = (labels: unknown): Pair[] =>
   Object.entries(isObject(labels) ? labels : {}).map(([name, value]) => [name, String(value)]);
@@ -147,7 +169,7 @@ export function parseBytes(text: string): number | undefined {
   const factor = units[unit.toLowerCase()];
   if (number === undefined || factor === undefined)
     throw new Error(`invalid memory size ${text}: expected a value such as 512m or 2g`);
-  return Math.round(Number(number) * factor);
+  return Math.floor(Number(number) * factor);
 }
 
 function bytesText(value: unknown): string {
@@ -158,11 +180,24 @@ function bytesText(value: unknown): string {
   return String(bytes);
 }
 
-function number(text: string, what: string): number {
-  const value = Number(text);
-  if (text.trim() === "" || !Number.isFinite(value) || value < 0)
-    throw new Error(`invalid ${what}: ${text || "empty value"}`);
-  return value;
+function taskCount(text: string): number {
+  if (!/^\d{1,15}$/.test(text)) throw new Error(`invalid number of tasks "${text}": expected a whole number`);
+  return Number(text);
+}
+
+function nanoCpus(text: string): number {
+  if (!/^(?:\d+\.?|\d*\.\d{1,9})$/.test(text))
+    throw new Error(`invalid number of CPUs "${text}": expected a value such as 0.5`);
+  return Math.round(Number(text) * 1e9);
+}
+
+/** The CLI writes every spec's image in this form, so another spelling would make its next command replace the tasks. */
+function storedImage(image: string): string {
+  if (!isImageReference(image)) return image;
+  const { repository, tag, digest } = splitReference(image);
+  const { domain, path } = splitDomain(repository);
+  const version = tag || (digest ? "" : "latest");
+  return `${familiar(`${domain}/${path}`)}${version && `:${version}`}${digest && `@${digest}`}`;
 }
 
 interface Port {
@@ -197,7 +232,7 @@ export const fields: readonly Field[] = [
     read: (spec) => String(at(spec, ...container, "Image") ?? ""),
     write: (spec, text) => {
       if (text.trim() === "") throw new Error("a service needs an image");
-      return put(spec, [...container, "Image"], text.trim());
+      return put(spec, [...container, "Image"], storedImage(text));
     },
   },
   {
@@ -208,7 +243,7 @@ export const fields: readonly Field[] = [
     write: (spec, text) =>
       at(spec, "Mode", "Replicated") === undefined
         ? spec
-        : put(spec, ["Mode", "Replicated", "Replicas"], Math.floor(number(text, "number of tasks"))),
+        : put(spec, ["Mode", "Replicated", "Replicas"], taskCount(text)),
   },
   {
     name: "env",
@@ -277,18 +312,14 @@ export const fields: readonly Field[] = [
     hint: "0.5",
     read: (spec) => String(Number(at(spec, "TaskTemplate", "Resources", "Limits", "NanoCPUs") ?? 0) / 1e9 || ""),
     write: (spec, text) =>
-      put(
-        spec,
-        ["TaskTemplate", "Resources", "Limits", "NanoCPUs"],
-        text.trim() === "" ? undefined : Math.round(number(text, "number of CPUs") * 1e9),
-      ),
+      put(spec, ["TaskTemplate", "Resources", "Limits", "NanoCPUs"], text.trim() === "" ? undefined : nanoCpus(text)),
   },
   {
     name: "parallelism",
     label: "Update parallelism",
     hint: "0: all",
     read: (spec) => String(at(spec, "UpdateConfig", "Parallelism") ?? 1),
-    write: (spec, text) => put(spec, ["UpdateConfig", "Parallelism"], Math.floor(number(text, "number of tasks"))),
+    write: (spec, text) => put(spec, ["UpdateConfig", "Parallelism"], taskCount(text)),
   },
   {
     name: "order",
@@ -321,6 +352,20 @@ export const fields: readonly Field[] = [
 export function specFrom(spec: unknown, typed: Readonly<Record<string, string>>): unknown {
   return fields.reduce((now, field) => {
     const text = typed[field.name];
-    return text === undefined || text === field.read(spec) ? now : field.write(now, text);
+    return text === undefined || text === field.read(spec) ? now : field.write(now, text.trim());
   }, spec);
+}
+
+/** Reads the text of a whole spec that replaces `spec`. */
+export function specFromJson(spec: unknown, json: string): unknown {
+  let parsed: unknown;
+  try {
+    parsed = JSON.parse(json);
+  } catch (error) {
+    throw new Error(`The specification is not valid JSON: ${reasonIn(error)}`);
+  }
+  if (!isObject(parsed)) throw new Error("The specification must be a JSON object.");
+  const image = at(parsed, ...container, "Image");
+  const isNew = typeof image === "string" && image !== at(spec, ...container, "Image");
+  return isNew ? put(parsed, [...container, "Image"], storedImage(image)) : parsed;
 }

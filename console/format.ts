@@ -15,6 +15,9 @@ export const ago = (ms: number): string => (ms < 4_500 ? "now" : age(ms));
 /** Formats the local time as "14:05:09". */
 export const clock = (time: number): string => new Date(time).toTimeString().slice(0, 8);
 
+/** Formats the local time as "Jan 09 14:05:09". */
+export const dateAndClock = (time: number): string => `${new Date(time).toDateString().slice(4, 10)} ${clock(time)}`;
+
 export function bytes(n: number): string {
   const { value, unit } = inLargestUnit(n);
   return `${value >= 10 || unit === "B" ? Math.round(value) : value.toFixed(1)} ${unit}`;

@@ -35,10 +35,10 @@ const stale = new Set<StaleData>();
 let showStale = (_oldest: StaleData | undefined) => {};
 const oldestStale = () => [...stale].sort((a, b) => a.at - b.at)[0];
 
-/** Reports that a value from the time `at` is shown because it could not be refreshed. 0 reports nothing. */
+/** Reports why a value from the time `at` could not be refreshed, or for 0, loaded. Without `why` it reports nothing. */
 export function useStaleNotice(at: number, why: string): void {
   useLayoutEffect(() => {
-    if (at === 0) return;
+    if (why === "") return;
     const data = { at, why };
     stale.add(data);
     showStale(oldestStale());
@@ -56,7 +56,9 @@ export function StaleNotice() {
   }, []);
   return oldest ? (
     <p class="warn" role="status">
-      Part of this page is from {clock(oldest.at)}, and could not be refreshed: {oldest.why}
+      Part of this page{" "}
+      {oldest.at === 0 ? "could not be loaded" : `is from ${clock(oldest.at)}, and could not be refreshed`}:{" "}
+      {oldest.why}
     </p>
   ) : null;
 }

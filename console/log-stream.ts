@@ -19,7 +19,9 @@ export function followLogs(
   onChange: (added: number, notes: readonly string[], cut: LogCut) => void,
 ): () => void {
   let resumed = resumption(buffer);
-  let notes: readonly string[] = [];
+  /** By their node, whose latest note replaces its earlier one, or else by their text. */
+  const notes = new Map<string, string>();
+  const noteTexts = () => [...new Set(notes.values())];
   let cut: LogCut = "";
   const linesByTask = new Map<string, number>();
   let timer: ReturnType<typeof setTimeout> | undefined;
@@ -31,9 +33,9 @@ export function followLogs(
     `logs-${++opened}`,
     () => {
       resumed = resumption(buffer);
-      notes = [];
+      notes.clear();
       // Removes the previous attempt's warnings if this one lasts, even without lines.
-      schedule(() => onChange(0, notes, cut));
+      schedule(() => onChange(0, noteTexts(), cut));
       const { since } = resumed;
       return { open: "logs", ...request, ...(since && { since: String(since), tail: String(MAX_LINES) }) };
     },
@@ -47,12 +49,15 @@ export function followLogs(
         if (linesByTask.get(key) === Number(request.tail)) cut = "tail";
       }
       if (add(buffer, fresh) > 0) cut = "buffer";
-      const textOf = (row: LogDocument) => ("warning" in row ? row.warning : "note" in row ? row.note : []);
-      const warnings = [...rows.flatMap(textOf), ...(end ? [end] : [])];
-      if (warnings.length > 0) notes = [...notes.filter((note) => !warnings.includes(note)), ...warnings];
+      for (const row of rows) {
+        if ("line" in row) continue;
+        const text = "warning" in row ? row.warning : row.note;
+        notes.set(row.nodeId ?? text, text);
+      }
+      if (end) notes.set(end, end);
       // A stream also ends normally when the engine shuts down, or when a container stops that may start again.
       if (lost || end === "") schedule(channel.reopen);
-      onChange(fresh.length, notes, cut);
+      onChange(fresh.length, noteTexts(), cut);
     },
   );
   return () => {

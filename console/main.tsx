@@ -8,6 +8,7 @@ import { SignIn } from "./components/sign-in.tsx";
 import { Drawer } from "./components/terminals.tsx";
 import { clock } from "./format.ts";
 import { Loading, StaleNotice } from "./loading.tsx";
+import { Notices } from "./notices.tsx";
 import { EventsPage } from "./pages/events.tsx";
 import { FlowsPage } from "./pages/flows.tsx";
 import { ImagesPage } from "./pages/images.tsx";
@@ -23,8 +24,17 @@ import { ServicesPage } from "./pages/services.tsx";
 import { StackPage, StacksPage } from "./pages/stacks.tsx";
 import { VolumesPage } from "./pages/volumes.tsx";
 import { pause } from "./retry.ts";
-import { navigate, type PageLocation, useLocation } from "./router.ts";
-import { beginSession, currentSession, hasLink, isTeam, type SessionStart, signOut, whenInSession } from "./session.ts";
+import { type PageLocation, useLocation } from "./router.ts";
+import {
+  beginSession,
+  currentSession,
+  hasLink,
+  isSigningOut,
+  isTeam,
+  type SessionStart,
+  signOut,
+  whenInSession,
+} from "./session.ts";
 import { connect, onDropData, useConnection, useTopic, whenComplete } from "./subscriptions.ts";
 
 const sections = [
@@ -73,10 +83,11 @@ function Frame() {
   const main = useRef<HTMLElement>(null);
   const [open, setOpen] = useState<"" | "help" | "jump">("");
   const at = place.path.join("/");
+  const node = useTopic(place.path[0] === "nodes" ? "nodes" : "").rows.get(place.path[1] ?? "");
   const first = useRef(true);
   useEffect(() => {
-    document.title = `${titleOf(place)} · ${summary?.host ?? "Skein"}`;
-  }, [at, summary?.host]);
+    document.title = `${node?.name ?? titleOf(place)} · ${summary?.host ?? "Skein"}`;
+  }, [at, node?.name, summary?.host]);
   // Use a layout effect, because a quick key press could move the focus before a deferred effect runs.
   useLayoutEffect(() => {
     // Move the focus so that screen readers announce the new page and Tab continues within it.
@@ -131,7 +142,14 @@ function Frame() {
               </span>
               <span>
                 {role} ·{" "}
-                <button type="button" class="plain inline" onClick={() => void signOut().then(() => navigate("/"))}>
+                <button
+                  type="button"
+                  class="plain inline"
+                  onClick={() => {
+                    history.replaceState(null, "", "/");
+                    signOut();
+                  }}
+                >
                   Sign out
                 </button>
               </span>
@@ -147,6 +165,7 @@ function Frame() {
       <main ref={main} tabIndex={-1}>
         {!isLost && <Loading />}
         {!isLost && <StaleNotice />}
+        <Notices />
         <Page place={place} />
       </main>
       <Drawer />
@@ -163,6 +182,18 @@ function Stopped({ why }: { readonly why: string }) {
       <p>
         Each link works once. For a new one, press Enter in the terminal of <code>skein console</code>, or start it
         again.
+      </p>
+    </main>
+  );
+}
+
+function SigningOut() {
+  return (
+    <main class="stop">
+      <h1>Signing out …</h1>
+      <p class="late brief" role="alert">
+        The session is still open, because the console is not responding. This page keeps trying to end it. Before you
+        leave this computer, wait for the sign-in page, or delete the browser's cookies for this site.
       </p>
     </main>
   );
@@ -196,20 +227,28 @@ function show(start: SessionStart): void {
   );
 }
 
+async function begin(): Promise<void> {
+  if (isSigningOut()) {
+    render(<SigningOut />, body);
+    attach();
+  }
+  show(await beginSession());
+}
+
 // Starts afresh without a reload, which would leave a blank page if the browser's network changed at that moment.
 onDropData(() => {
   render(null, body);
   document.title = "Skein";
   if (currentSession()) show({ is: "in" });
-  else void beginSession().then(show);
+  else void begin();
 });
 
 // Render early to collect the page's topics, so that they are requested as soon as there is a session.
 if (hasLink()) show({ is: "in" });
-show(await beginSession());
+await begin();
 // Attach only once there is a session, since the user may navigate as soon as the page is visible.
 void Promise.race([whenComplete, pause(EMPTY_MS)]).then(attach);
 // Opening a new link in this tab changes only the fragment and does not reload the page.
 addEventListener("hashchange", () => {
-  if (hasLink()) void beginSession().then(show);
+  if (hasLink()) void begin();
 });

@@ -20,3 +20,15 @@ export function useTasks(topic: `tasks:${string}` | `node:${string}` | ""): Task
     return { ...task, state: "unknown", message: `its node is down, and last reported "${task.state}"` };
   });
 }
+
+/** Tells nodes of one name apart: `reference` selects a node in a command, and `label` names it in a list. */
+export function useNodeNames() {
+  const { rows } = useTopic(useIsManager() ? "nodes" : "");
+  const byName = Map.groupBy(rows.values(), ({ name }) => name);
+  type Named = { readonly id: string; readonly name: string };
+  const isShared = ({ id, name }: Named) => byName.get(name)?.some((other) => other.id !== id);
+  return {
+    reference: (node: Named) => (isShared(node) ? node.id : node.name),
+    label: (node: Named) => (isShared(node) ? `${node.name} (${node.id.slice(0, 12)})` : node.name),
+  };
+}

@@ -40,3 +40,5 @@ export function planSentence(plan: PlanView): string {
 /** Whether applying the plan causes an outage, or puts data at risk. */
 export const isHarmful = ({ down, leaveVolumes, leftData, unpins }: PlanView): boolean =>
   Boolean(down || leaveVolumes || leftData || unpins);
+
+export const PLAN_CHANGED = "The swarm has changed since the preview, so nothing was applied. Review the new plan.";

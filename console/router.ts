@@ -71,4 +71,5 @@ export function useLocation(): PageLocation {
 export const serviceAt = (name: string) => `/services/${encodeURIComponent(name)}`;
 export const stackAt = (name: string) => `/stacks/${encodeURIComponent(name)}`;
 export const networkAt = (name: string) => `/networks/${encodeURIComponent(name)}`;
-export const nodeAt = (name: string) => `/nodes/${encodeURIComponent(name)}`;
+/** Takes the ID, because a host that has joined again shares its name with its former node. */
+export const nodeAt = (id: string) => `/nodes/${encodeURIComponent(id)}`;

@@ -9,6 +9,8 @@
 import { fetchWithRetry, pause } from "./retry.ts";
 
 const KEY = "skein-session";
+/** Set in the browser's storage until the server has confirmed a sign-out, so that no tab or reload resumes the session. */
+const SIGNING_OUT_KEY = "skein-signing-out";
 /** The placeholder token for a session that is stored in a cookie. */
 const COOKIE = "cookie";
 /** How long to wait for another tab to share its session. */
@@ -17,6 +19,8 @@ const TAB_REPLY_TIMEOUT_MS = 250;
 const channel = new BroadcastChannel("skein-console");
 const listeners = new Set<() => void>();
 let session = sessionStorage.getItem(KEY) ?? "";
+/** How often another tab has announced a session. */
+let announcements = 0;
 
 function setSession(value: unknown, force = false): void {
   if (typeof value !== "string" || (value === session && !force)) return;
@@ -25,11 +29,15 @@ function setSession(value: unknown, force = false): void {
   for (const listener of listeners) listener();
 }
 
-channel.addEventListener("message", ({ data }: MessageEvent<{ ask?: true; session?: string; ended?: true }>) => {
+channel.addEventListener("message", ({ data }: MessageEvent<{ ask?: true; session?: string }>) => {
   if (data.ask && session && session !== COOKIE) channel.postMessage({ session });
-  if (data.ended) endSession();
-  if (data.session) setSession(data.session);
+  if (data.session) {
+    announcements++;
+    setSession(data.session);
+  }
 });
+
+addEventListener("storage", ({ key, newValue }) => key === SIGNING_OUT_KEY && newValue !== null && endSession());
 
 export const onSession = (listener: () => void): void => void listeners.add(listener);
 export const currentSession = (): string => session;
@@ -142,7 +150,11 @@ async function establishSession(): Promise<SessionStart> {
     if (!session) return { is: "out", why: reply.message ?? "" };
   }
   if (session && session !== COOKIE) return { is: "in" };
+  await completeSignOut();
+  const heard = announcements;
   loginMethods = (await fetchWithRetry<LoginMethods>("/session")) ?? { by: "link" };
+  // The response may be older than another tab's sign-in, or than a sign-out.
+  if (announcements !== heard || isSigningOut()) return await establishSession();
   if (loginMethods.by === "team") {
     if (!loginMethods.isIn) {
       dropSession();
@@ -169,9 +181,21 @@ export async function signIn(name: string, password: string): Promise<void> {
   signedIn();
 }
 
-export async function signOut(): Promise<void> {
-  await postWithRetry("/sign-out", {});
-  // The server closes every tab's connection, but a tab may have lost its own.
-  channel.postMessage({ ended: true });
+/** Clears every tab without waiting for the server. Each then begins anew, which first ends the session there. */
+export function signOut(): void {
+  localStorage.setItem(SIGNING_OUT_KEY, "1");
   endSession();
+}
+
+export const isSigningOut = (): boolean => localStorage.getItem(SIGNING_OUT_KEY) !== null;
+
+async function completeSignOut(): Promise<void> {
+  const attempt = async () => {
+    if (!isSigningOut()) return;
+    const { message } = await post("/sign-out", {}, AbortSignal.timeout(REQUEST_TIMEOUT_MS));
+    if (message) throw new Error(message);
+    localStorage.removeItem(SIGNING_OUT_KEY);
+  };
+  // One tab at a time, because a late response would delete the cookie of the next sign-in.
+  while (isSigningOut()) await navigator.locks.request(SIGNING_OUT_KEY, attempt).catch(() => pause(RETRY_MS));
 }

@@ -6,7 +6,7 @@ import { apiRequest } from "./api.ts";
 
 const RETRY_MS = 2_000;
 
-/** `apply` resolves once the change is made. If the stack has changed, it passes on the new preview and rejects. */
+/** `apply` resolves with the engine's warnings once the change is made. If the stack has changed, it passes on the new preview and rejects. */
 export function useStackChange<Preview>(stack: string, action: string, show: (preview: Preview) => void) {
   const [waiting, setWaiting] = useState("");
   const timer = useRef<ReturnType<typeof setTimeout> | undefined>(undefined);
@@ -18,19 +18,19 @@ export function useStackChange<Preview>(stack: string, action: string, show: (pr
     },
     [],
   );
-  const send = async (body: object): Promise<void> => {
+  const send = async (body: object): Promise<readonly string[]> => {
     const path = `/api/stacks/${encodeURIComponent(stack)}/${action}`;
-    const { holder, preview } = await apiRequest<ApplyOutcome<Preview>>(path, body);
+    const { holder, preview, warnings = [] } = await apiRequest<ApplyOutcome<Preview>>(path, body);
     if (preview) {
       show(preview);
       throw new Error("The stack has changed since the preview, so nothing was applied. Review the new preview.");
     }
-    if (!holder) return;
+    if (!holder) return warnings;
     setWaiting(`${holderText(holder, stack)}. Waiting for that to end …`);
     await new Promise((resolve) => {
       if (!isClosed.current) timer.current = setTimeout(resolve, RETRY_MS);
     });
-    await send(body);
+    return await send(body);
   };
   return { waiting, apply: (body: object) => send(body).finally(() => setWaiting("")) };
 }

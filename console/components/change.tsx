@@ -1,9 +1,11 @@
 /** The confirmation dialog for a change. It shows the engine's dry-run plan before the user applies it. */
 import { useEffect, useLayoutEffect, useReducer, useRef, useState } from "preact/hooks";
+import type { ApplyOutcome, CheckedPlan } from "../../src/console-server/types.ts";
 import type { PlanView } from "../../src/diagnostics/inspect/types.ts";
 import { apiRequest } from "../api.ts";
 import type { FieldChange } from "../edits.ts";
-import { isHarmful } from "../plan.ts";
+import { showWarnings } from "../notices.tsx";
+import { isHarmful, PLAN_CHANGED } from "../plan.ts";
 import { reasonIn } from "../format.ts";
 import { Command, Dialog, Failure } from "./common.tsx";
 import { Differences, Edits, useSpecs } from "./differences.tsx";
@@ -34,24 +36,27 @@ export { Edits };
 
 /** Shows the spec that a rollback restores, and reports when another update has replaced it. */
 function RollbackTarget({ id, onOutdated }: { readonly id: string; readonly onOutdated: () => void }) {
-  const { current, previous } = useSpecs(id);
+  const { current, previous, error } = useSpecs(id);
   const target = JSON.stringify(previous);
   const first = useRef(target);
   first.current ??= target;
   useLayoutEffect(() => {
     if (target !== first.current) onOutdated();
   }, [target]);
-  return previous === undefined ? null : (
+  return previous === undefined ? (
+    <Failure text={error} />
+  ) : (
     <Differences before={current} after={previous} heads={["Now", "Returns to"]} />
   );
 }
 
 export function Change({ wish, close }: { readonly wish: RequestedChange; readonly close: () => void }) {
   const { act, back, command, confirm, done, drains, edits = [], id, kind, loses = [], title } = wish;
-  const [plan, setPlan] = useState<PlanView>();
+  const [plan, setPlan] = useState<CheckedPlan<PlanView>>();
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
   const [isOutdated, setOutdated] = useState(false);
+  const [isReplanned, setReplanned] = useState(false);
   const [typed, setTyped] = useState("");
   const path = `/api/${kind}/${encodeURIComponent(id)}`;
   const [plans, replan] = useReducer<number, void>((n) => n + 1, 0);
@@ -60,7 +65,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
   useEffect(() => {
     if (isRemoval) return;
     let current = true;
-    apiRequest<PlanView>(`${path}/plan`, { act, edits }).then(
+    apiRequest<CheckedPlan<PlanView>>(`${path}/plan`, { act, edits }).then(
       (value) => current && setPlan(value),
       (reason: Error) => current && setError(reason.message),
     );
@@ -71,13 +76,22 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
   const button = useRef<HTMLButtonElement>(null);
   // Focus the button once the plan is shown, so that Enter applies it. Not for a removal or a harmful plan.
   useLayoutEffect(() => {
-    if (plan && plans === 0 && !isRisky) button.current?.focus();
+    if (plan && plans === 0 && !isRisky && !isReplanned) button.current?.focus({ preventScroll: true });
   }, [plan]);
   const apply = async () => {
     setBusy(true);
     setError("");
     try {
-      await apiRequest(`${path}/${isRemoval ? "remove" : "apply"}`, isRemoval ? {} : { act, edits });
+      const outcome = await apiRequest<ApplyOutcome<CheckedPlan<PlanView>> | null>(
+        `${path}/${isRemoval ? "remove" : "apply"}`,
+        isRemoval ? {} : { act, edits, effects: plan?.effects },
+      );
+      if (outcome?.preview) {
+        setPlan(outcome.preview);
+        setReplanned(true);
+        throw new Error(PLAN_CHANGED);
+      }
+      showWarnings(title, outcome?.warnings, plan?.warnings);
       close();
       done?.();
     } catch (reason) {
@@ -95,7 +109,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
         <p class="bad">The service has changed since the preview. Close this dialog, and open it again.</p>
       )}
       {plan ? <Plan plan={plan} /> : !isRemoval && !error && <p class="soft">Planning the change …</p>}
-      {drains && <DrainData node={{ id, name: drains }} replan={replan} />}
+      {drains && <DrainData node={{ id, name: drains }} effects={plan?.effects} replan={replan} />}
       <form
         onSubmit={(event) => {
           event.preventDefault();
@@ -150,9 +164,10 @@ export function Scale({
   readonly wanted: number;
   readonly change: (wish: RequestedChange) => void;
 }) {
-  const [draft, setDraft] = useState<number>();
-  const value = draft ?? wanted;
-  const set = (next: number) => setDraft(next === wanted ? undefined : Math.max(0, Math.min(100_000, next)));
+  const [draft, setDraft] = useState<string>();
+  const text = draft ?? String(wanted);
+  const value = /^\s*\d+\s*$/.test(text) ? Number(text) : wanted;
+  const set = (next: number) => setDraft(String(Math.max(0, next)));
   useEffect(() => setDraft(undefined), [wanted]);
   return (
     <form
@@ -176,16 +191,16 @@ export function Scale({
       <input
         inputMode="numeric"
         aria-label={`Replicas of ${name}`}
-        value={value}
-        onInput={(event) => {
-          const next = Number(event.currentTarget.value);
-          if (Number.isInteger(next)) set(next);
-        }}
+        value={text}
+        required
+        pattern=" *[0-9]{1,6} *"
+        title="A whole number"
+        onInput={(event) => setDraft(event.currentTarget.value)}
       />
       <button type="button" aria-label={`One more replica of ${name}`} onClick={() => set(value + 1)}>
         +
       </button>
-      {value !== wanted && (
+      {text !== String(wanted) && (
         <button type="submit" class="main">
           Scale
         </button>

@@ -150,7 +150,7 @@ export function Filter({ value, example }: { readonly value: string; readonly ex
 
 /** Shows the equivalent CLI command, with a copy button. */
 export function Command({ text }: { readonly text: string }) {
-  const [copied, set] = useState(false);
+  const [label, setLabel] = useState("Copy");
   return (
     <p class="command">
       <code>{text}</code>
@@ -158,11 +158,14 @@ export function Command({ text }: { readonly text: string }) {
         type="button"
         class="plain"
         onClick={() => {
-          void navigator.clipboard.writeText(text).then(() => set(true));
-          setTimeout(() => set(false), 2_000);
+          void navigator.clipboard.writeText(text).then(
+            () => setLabel("Copied"),
+            () => setLabel("The browser refused to copy"),
+          );
+          setTimeout(() => setLabel("Copy"), 2_000);
         }}
       >
-        {copied ? "Copied" : "Copy"}
+        {label}
       </button>
     </p>
   );

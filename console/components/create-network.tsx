@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { apiRequest } from "../api.ts";
 import { parseLabels } from "../form.ts";
+import { showWarnings } from "../notices.tsx";
 import { navigate, networkAt } from "../router.ts";
 import { Action, CheckField, TextField } from "./action.tsx";
 
@@ -14,7 +15,9 @@ export function CreateNetwork({ close }: { readonly close: () => void }) {
   const [encrypted, setEncrypted] = useState(false);
   const run = async () => {
     const texts = { name: name.trim(), subnet: subnet.trim(), labels: parseLabels(labels) };
-    await apiRequest("/api/networks/create", { ...texts, attachable, internal, encrypted });
+    const body = { ...texts, attachable, internal, encrypted };
+    const { warnings } = await apiRequest<{ warnings: string[] }>("/api/networks/create", body);
+    showWarnings(`Created the network ${texts.name}`, warnings);
     navigate(networkAt(texts.name));
   };
   return (

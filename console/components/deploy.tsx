@@ -4,6 +4,8 @@ import type { ComparedService } from "../../src/base/stacks/types.ts";
 import type { StackExport, UploadPreview } from "../../src/console-server/types.ts";
 import type { PlanView } from "../../src/diagnostics/inspect/types.ts";
 import { apiRequest } from "../api.ts";
+import { download } from "../download.ts";
+import { showWarnings } from "../notices.tsx";
 import { navigate, stackAt } from "../router.ts";
 import { isHarmful, planSentence } from "../plan.ts";
 import { useStackChange } from "../stack-changes.ts";
@@ -11,7 +13,7 @@ import { list, reasonIn } from "../format.ts";
 import { Dialog, Failure } from "./common.tsx";
 import { Differences } from "./differences.tsx";
 import { AttachmentFields, noAttachments, uploadBody } from "./upload.tsx";
-import { PinNotes } from "./plan.tsx";
+import { PinNotes, Warnings } from "./plan.tsx";
 
 type Compared = UploadPreview<PlanView>;
 
@@ -65,7 +67,8 @@ function Sheet({
       const body = { file, ...uploadBody(attachments) };
       if (!found) setFound(await apiRequest<Compared>(`/api/stacks/${encodeURIComponent(name)}/compare`, body));
       else {
-        await apply({ ...body, fingerprint: found.fingerprint });
+        const warnings = await apply({ ...body, fingerprint: found.fingerprint });
+        showWarnings(`Deployed ${name}`, warnings, found.services.filter(isAffected).flatMap(warningsOf));
         close();
         navigate(stackAt(name));
       }
@@ -92,7 +95,7 @@ function Sheet({
               value={name}
               disabled={found !== undefined}
               required
-              onInput={(event) => setName(event.currentTarget.value)}
+              onInput={(event) => setName(event.currentTarget.value.trim())}
             />
           </div>
         )}
@@ -123,6 +126,11 @@ function Sheet({
         {waiting && <p role="status">{waiting}</p>}
         <Failure text={error} />
         <div class="buttons end">
+          {!found && stack !== "" && (
+            <button type="button" class="plain before" onClick={() => download(`${stack}.yml`, [file])}>
+              Download
+            </button>
+          )}
           {found && (
             <button type="button" class="plain before" disabled={busy} onClick={() => setFound(undefined)}>
               Back to the file
@@ -143,8 +151,11 @@ function Sheet({
 export const isRiskyChange = ({ plan }: ComparedService<PlanView>): boolean =>
   plan !== undefined && (isHarmful(plan) || plan.waiting !== undefined);
 
+const isAffected = ({ changed, plan }: ComparedService) => changed || plan !== undefined;
+const warningsOf = ({ warnings, writeWarnings = [] }: ComparedService) => [...warnings, ...writeWarnings];
+
 export function ServiceChange({ service }: { readonly service: ComparedService<PlanView> }) {
-  const { after, before, name, newImage, plan, warnings } = service;
+  const { after, before, name, newImage, plan } = service;
   return (
     <section>
       <h3>
@@ -154,18 +165,14 @@ export function ServiceChange({ service }: { readonly service: ComparedService<P
       {newImage && <p>New image: {newImage}.</p>}
       {plan && <p class={isHarmful(plan) ? "bad" : ""}>{planSentence(plan)}</p>}
       {plan && <PinNotes plan={plan} />}
-      {warnings.map((warning) => (
-        <p key={warning} class="warn">
-          {warning}
-        </p>
-      ))}
+      <Warnings warnings={warningsOf(service)} shown={plan?.leftData} />
     </section>
   );
 }
 
 function Difference({ found }: { readonly found: Compared }) {
   const { contents, networks, others, services, unsetVariables, warnings } = found;
-  const affected = services.filter(({ changed, plan }) => changed || plan);
+  const affected = services.filter(isAffected);
   const named = (isNew: boolean) =>
     contents.filter((one) => one.isNew === isNew).map(({ kind, name }) => `${kind} ${name}`);
   const [created, replaced] = [[...networks.map((name) => `network ${name}`), ...named(true)], named(false)];

@@ -1,5 +1,5 @@
 /** Shows what differs between two specs of a service or node, field by field. */
-import type { ListedSecret } from "../../src/console-server/types.ts";
+import type { UsedContent } from "../../src/base/stacks/uses.ts";
 import { useApi } from "../api.ts";
 import { at, type FieldChange, put } from "../edits.ts";
 import { changesBetween, type ObjectNames } from "../spec-facts.ts";
@@ -11,7 +11,7 @@ export function useObjectNames(...specs: readonly unknown[]): ObjectNames {
   const useList = (kind: "Secrets" | "Configs") => {
     const references = specs.flatMap((spec) => at(spec, "TaskTemplate", "ContainerSpec", kind) ?? []);
     const path = references.length > 0 ? `/api/${kind.toLowerCase()}` : "";
-    return useApi<readonly ListedSecret[]>(path, JSON.stringify(references)).value ?? [];
+    return useApi<readonly UsedContent[]>(path, JSON.stringify(references)).value ?? [];
   };
   const objects = [...useList("Secrets"), ...useList("Configs")];
   return (id) => (rows.get(id) ?? objects.find((object) => object.id === id))?.name;

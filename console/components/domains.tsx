@@ -1,7 +1,7 @@
 /** The domains of services, with the state of their certificates. */
 import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import type { DomainStatus } from "../../src/swarm/https/types.ts";
-import { useApi } from "../api.ts";
+import { useQuietApi } from "../api.ts";
 import { Table } from "./common.tsx";
 
 const REFRESH_MS = 10_000;
@@ -28,7 +28,7 @@ export const hasDomains = ({ networks }: ServiceRow): boolean => networks.some((
 
 /** Lists the domains of one service, or of all. It shows nothing if there are none. */
 export function Domains({ serviceId }: { readonly serviceId?: string }) {
-  const { value = [] } = useApi<DomainStatus[]>("/api/domains", 0, REFRESH_MS);
+  const { value = [] } = useQuietApi<DomainStatus[]>("/api/domains", 0, REFRESH_MS);
   const domains = value.filter((status) => serviceId === undefined || status.serviceId === serviceId);
   if (domains.length === 0) return null;
   return (

@@ -4,6 +4,7 @@ import type { DrainVolumes } from "../../src/swarm/volumes/move-views.ts";
 import { useApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { list } from "../format.ts";
+import { useNodeNames } from "../node-states.ts";
 import { Opener } from "./action.tsx";
 import { Command, Failure } from "./common.tsx";
 import { MoveDialog, MoveProgress, useVolumeMoves } from "./volume-moves.tsx";
@@ -11,18 +12,21 @@ import { shellWord } from "../../src/base/quoting.ts";
 
 interface DrainDataProps {
   readonly node: { readonly id: string; readonly name: string };
+  /** The effects of the drain's plan. The data is listed again when they change. */
+  readonly effects: readonly string[] | undefined;
   /** Called when a move has changed what the drain would do. */
   readonly replan: () => void;
 }
 
-export function DrainData({ node, replan }: DrainDataProps) {
+export function DrainData({ node, effects, replan }: DrainDataProps) {
   const isAdmin = usePermission("admin");
+  const { reference } = useNodeNames();
   const [started, setStarted] = useState<readonly string[]>([]);
   const { moves, states, refresh } = useVolumeMoves(
     ({ id, from, finished }) => started.includes(id) || (from === node.name && !finished),
     started.length,
   );
-  const { value, error } = useApi<DrainVolumes>(`/api/drains/${node.id}/volumes`, states);
+  const { value, error } = useApi<DrainVolumes>(`/api/drains/${node.id}/volumes`, [states, effects]);
   // The cleanup runs on each change, but not for the first render.
   useEffect(() => replan, [states]);
   const { slots = [], left = [] } = value ?? {};
@@ -81,7 +85,7 @@ export function DrainData({ node, replan }: DrainDataProps) {
           </li>
         ))}
       </ul>
-      {slots.length > 0 && <Command text={`skein node drain --move-volumes ${shellWord(node.name)}`} />}
+      {slots.length > 0 && <Command text={`skein node drain --move-volumes ${shellWord(reference(node))}`} />}
     </section>
   );
 }

@@ -70,7 +70,7 @@ const placeOf = (
   if (code === "volume-old-copies")
     return { href: about ? `/volumes?node=${about}` : "/volumes", text: "View old copies" };
   if (kind === "service") return { href: serviceAt(name), text: "View tasks" };
-  if (kind === "node") return { href: nodeAt(name), text: "View node" };
+  if (kind === "node") return { href: nodeAt(about || name), text: "View node" };
   return undefined;
 };
 

@@ -2,6 +2,7 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { type Flow, type FlowReport, partyName } from "../../src/base/policy/flows.ts";
 import { useApi } from "../api.ts";
+import { useStaleNotice } from "../loading.tsx";
 import { useNodeStates } from "../node-states.ts";
 import { BOX_WIDTH, type FlowTone, type GraphBox, type GraphEdge, layOutFlows } from "../flow-layout.ts";
 import { count } from "../format.ts";
@@ -27,7 +28,8 @@ export function useFlows(service: string) {
 
 /** The graph of one network or service, for their pages. Shows nothing if it has no flows. */
 export function FlowGraph({ network = "", service = "" }: { readonly network?: string; readonly service?: string }) {
-  const { value } = useFlows(service);
+  const { value, error, at } = useFlows(service);
+  useStaleNotice(0, at === 0 ? error : "");
   const flows = useMemo(
     () => (value?.flows ?? []).filter((one) => !network || one.network === network),
     [value, network],

@@ -99,7 +99,7 @@ export function HostsLayer() {
             say={(at) => say(placeOf(at))}
             open={(at) => {
               const { node } = placeOf(at);
-              navigate(node ? nodeAt(node.name) : "/");
+              navigate(node ? nodeAt(node.id) : "/");
             }}
           />
         </>
@@ -264,7 +264,7 @@ function Problems({ places, ofService }: ProblemsProps) {
               </span>
             )}
             {node && (
-              <a class="next" href={nodeAt(name)}>
+              <a class="next" href={nodeAt(node.id)}>
                 View node<span class="unseen"> {name}</span>
               </a>
             )}

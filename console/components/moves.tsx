@@ -1,6 +1,9 @@
 /** The progress of a drain or a rebalance, and the dialog that previews a rebalance. */
 import { useEffect, useState } from "preact/hooks";
-import { apiRequest, useApi } from "../api.ts";
+import type { ApplyOutcome, CheckedPlan } from "../../src/console-server/types.ts";
+import { apiRequest, ONCE, useApi } from "../api.ts";
+import { PLAN_CHANGED } from "../plan.ts";
+import { useStaleNotice } from "../loading.tsx";
 import { count } from "../format.ts";
 import { Action } from "./action.tsx";
 import { Failure, Reason, Table } from "./common.tsx";
@@ -26,12 +29,21 @@ const tones = {
   failed: "bad",
 } as const;
 
+interface MoveState {
+  readonly state: keyof typeof tones;
+  readonly detail: string;
+}
+
 interface Progress {
-  readonly moves: readonly (Move & { readonly state: keyof typeof tones; readonly detail: string })[];
+  /** A task on a node that is down has failed to stop, and `replacement` has the rest. */
+  readonly moves: readonly (Move & MoveState & { readonly replacement?: MoveState })[];
   readonly finished: boolean;
   readonly outcome?: "waiting" | "succeeded" | "failed";
   readonly deadline?: string;
 }
+
+const isUnderWay = ({ finished, moves }: Progress): boolean =>
+  !finished || moves.some(({ replacement }) => replacement?.state === "starting");
 
 /** Like `useApi`, but quick while something moves. */
 export function useMoving<T>(path: string, when: unknown, isMoving: (value: T) => boolean) {
@@ -44,7 +56,8 @@ export function useMoving<T>(path: string, when: unknown, isMoving: (value: T) =
 
 /** `when` changes with each run, so that the result of the previous one is not shown for it. */
 function useProgress(path: string, when: unknown): Progress | undefined {
-  const { value, isCurrent } = useMoving<Progress>(path, when, ({ finished }) => !finished);
+  const { value, isCurrent, error, at } = useMoving<Progress>(path, when, isUnderWay);
+  useStaleNotice(0, at === 0 ? error : "");
   return isCurrent ? value : undefined;
 }
 
@@ -61,13 +74,11 @@ export function RebalanceProgress({ runs }: { readonly runs: number }) {
   return progress && (runs > 0 || wasMoving) ? <Moves title="Rebalance" progress={progress} /> : null;
 }
 
-function Moves({
-  title,
-  progress: { moves, finished, outcome, deadline },
-}: {
-  readonly title: string;
-  readonly progress: Progress;
-}) {
+function Moves({ title, progress }: { readonly title: string; readonly progress: Progress }) {
+  const { finished, outcome, deadline } = progress;
+  const moves = progress.moves.map((move) => ({ ...move, ...move.replacement }));
+  const isNodeDown = moves.some(({ replacement }) => replacement);
+  const result = outcome === "failed" ? "Failed" : finished ? "Finished" : "In progress";
   const states = [...Map.groupBy(moves, ({ state }) => state)].map(
     ([state, { length }]) => `${count(length, "task")} ${state}`,
   );
@@ -75,8 +86,8 @@ function Moves({
     <section class="moves">
       <h2>{title}</h2>
       <p role="status">
-        {outcome === "failed" ? "Failed" : finished ? "Finished" : "In progress"}:{" "}
-        {states.join(", ") || "no task had to move"}.
+        {isNodeDown ? "Not confirmed" : result}: {states.join(", ") || "no task had to move"}.
+        {isNodeDown && " The old tasks on a node that is down may still be running."}
         {!finished &&
           deadline &&
           ` Tasks that have not moved by ${new Date(deadline).toLocaleTimeString()} are stopped.`}
@@ -111,7 +122,13 @@ interface RebalancePlan {
 }
 
 export function Rebalance({ close, done }: { readonly close: () => void; readonly done: () => void }) {
-  const { value, error } = useApi<RebalancePlan>("/api/rebalance/plan");
+  const { value, error, refresh } = useApi<CheckedPlan<RebalancePlan>>("/api/rebalance/plan", 0, ONCE);
+  const run = async () => {
+    const { preview } = await apiRequest<ApplyOutcome<RebalancePlan>>("/api/rebalance", { effects: value?.effects });
+    if (!preview) return done();
+    refresh();
+    throw new Error(PLAN_CHANGED);
+  };
   const { moves = [], kept = [] } = value ?? {};
   return (
     <Action
@@ -120,7 +137,7 @@ export function Rebalance({ close, done }: { readonly close: () => void; readonl
       close={close}
       command="skein rebalance"
       disabled={moves.length === 0}
-      run={() => apiRequest("/api/rebalance", {}).then(done)}
+      run={run}
     >
       <Failure text={error} />
       {value && (

@@ -4,7 +4,7 @@ import type { PlanView } from "../../src/diagnostics/inspect/types.ts";
 import { count } from "../format.ts";
 import { planSentence } from "../plan.ts";
 
-const MAX_COLLAPSED_STEPS = 8;
+const MAX_COLLAPSED_STEPS = 20;
 
 export function Plan({ plan }: { readonly plan: PlanView }) {
   const [all, setAll] = useState(false);
@@ -16,6 +16,7 @@ export function Plan({ plan }: { readonly plan: PlanView }) {
         {planSentence(plan)}
       </p>
       <PinNotes plan={plan} />
+      <Warnings warnings={plan.warnings} shown={plan.leftData} />
       {(plan.counts.moves ?? 0) - (plan.down?.moves ?? 0) > 1 && (
         <p class="soft">The nodes are a forecast: each task is scheduled when its turn comes.</p>
       )}
@@ -70,7 +71,7 @@ export function PinNotes({ plan: { leftData = [], waiting = [], unpins } }: { re
           page or with <code>skein service move {task}</code>.
         </p>
       ))}
-      {leftData.slice(0, MAX_COLLAPSED_STEPS).map((text) => (
+      {leftData.map((text) => (
         <p key={text} class="warn">
           Warning: {text}.
         </p>
@@ -81,6 +82,24 @@ export function PinNotes({ plan: { leftData = [], waiting = [], unpins } }: { re
           <code>skein service pin</code>.
         </p>
       )}
+    </>
+  );
+}
+
+interface WarningsProps {
+  readonly warnings: readonly string[] | undefined;
+  /** Those that the preview has in another place. */
+  readonly shown: readonly string[] | undefined;
+}
+
+export function Warnings({ warnings, shown }: WarningsProps) {
+  return (
+    <>
+      {[...new Set(warnings).difference(new Set(shown))].map((warning) => (
+        <p key={warning} class="warn">
+          Warning: {warning}
+        </p>
+      ))}
     </>
   );
 }

@@ -51,9 +51,8 @@ export function PolicyCheck({ to }: { readonly to: string }) {
         onSubmit={(event) => {
           event.preventDefault();
           setError("");
-          apiRequest<Verdict>(`/api/policy/check?${new URLSearchParams(question)}`).then(setResult, (reason) =>
-            setError(reasonIn(reason)),
-          );
+          const query = new URLSearchParams(Object.entries(question).map(([name, text]) => [name, text.trim()]));
+          apiRequest<Verdict>(`/api/policy/check?${query}`).then(setResult, (reason) => setError(reasonIn(reason)));
         }}
       >
         {field("from", "Caller", "service")}

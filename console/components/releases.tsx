@@ -7,12 +7,13 @@ import {
   type ReleaseSummary,
   type RollbackPlan,
   releaseResultText,
-  undecidedText,
 } from "../../src/base/stacks/types.ts";
 import type { PlanView } from "../../src/diagnostics/inspect/types.ts";
-import { apiRequest, useApi } from "../api.ts";
+import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
+import { apiRequest, ONCE, useApi, useQuietApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { list, reasonIn } from "../format.ts";
+import { type Candidate, choiceOf, type Decision, decisionOf, withCandidates } from "../rollback-choice.ts";
 import { useStackChange } from "../stack-changes.ts";
 import { Action } from "./action.tsx";
 import { Ago, Failure, Table } from "./common.tsx";
@@ -26,13 +27,18 @@ const tones: Record<ReleaseSummary["result"], string> = {
   interrupted: "bad",
 };
 
-export function Releases({ stack }: { readonly stack: string }) {
+export function Releases({ stack, services }: { readonly stack: string; readonly services: readonly ServiceRow[] }) {
   const { value, error, refresh } = useApi<ReleaseList>(
     `/api/stacks/${encodeURIComponent(stack)}/releases`,
     0,
     REFRESH_MS,
   );
   const mayRollBack = usePermission("admin");
+  const { value: targets = [] } = useQuietApi<readonly number[]>(
+    mayRollBack && value?.releases.length ? `/api/stacks/${encodeURIComponent(stack)}/rollback-targets` : "",
+    [value?.releases, services.map(({ version }) => version)],
+    ONCE,
+  );
   const [target, setTarget] = useState<number>();
   const close = () => {
     setTarget(undefined);
@@ -51,18 +57,24 @@ export function Releases({ stack }: { readonly stack: string }) {
           rows={value.releases}
           row={(release) => (
             <tr key={release.number}>
-              <td>{release.number}</td>
+              <td>
+                <span class="narrow">Release </span>
+                {release.number}
+              </td>
               <td>
                 <Ago at={release.at} />
               </td>
               <td>{release.user}</td>
               <td class="mono">{release.commit}</td>
-              <td>{release.changed.join(", ")}</td>
+              <td>
+                {release.changed.length > 0 && <span class="narrow soft">changed </span>}
+                {release.changed.join(", ")}
+              </td>
               <td>
                 <span class={`status is-${tones[release.result]}`}>{releaseResultText(release)}</span>
               </td>
               <td>
-                {mayRollBack && release.isRestorable && release !== value.releases[0] && (
+                {targets.includes(release.number) && (
                   <button type="button" onClick={() => setTarget(release.number)}>
                     Roll back to {release.number} …
                   </button>
@@ -72,7 +84,9 @@ export function Releases({ stack }: { readonly stack: string }) {
           )}
         />
       )}
-      {target !== undefined && <Rollback stack={stack} release={target} close={close} />}
+      {target !== undefined && (
+        <Rollback stack={stack} release={target} names={services.map(({ name }) => name)} close={close} />
+      )}
     </>
   );
 }
@@ -80,34 +94,39 @@ export function Releases({ stack }: { readonly stack: string }) {
 interface RollbackProps {
   readonly stack: string;
   readonly release: number;
+  /** The names of the stack's services. */
+  readonly names: readonly string[];
   readonly close: () => void;
 }
 
-function Rollback({ stack, release, close }: RollbackProps) {
-  const [choice, setChoice] = useState({ release, services: [] as string[], excluded: [] as string[] });
-  const [plan, setPlan] = useState<RollbackPlan<PlanView>>();
-  const [error, setError] = useState("");
-  const { apply, waiting } = useStackChange<RollbackPlan<PlanView>>(stack, "rollback", setPlan);
+type Plan = RollbackPlan<PlanView>;
+
+function Rollback({ stack, release, names, close }: RollbackProps) {
+  const [decisions, setDecisions] = useState<ReadonlyMap<string, Decision>>(new Map());
+  const [candidates, setCandidates] = useState<ReadonlyMap<string, Candidate>>(new Map());
+  const [planned, setPlanned] = useState<{ readonly key: string; readonly plan?: Plan; readonly error?: string }>();
+  const choice = choiceOf(release, candidates, decisions);
+  const key = JSON.stringify(choice);
+  const { plan, error } = planned?.key === key ? planned : {};
+  const show = (found: Plan) => {
+    setPlanned({ key, plan: found });
+    setCandidates((known) => withCandidates(known, found));
+  };
+  const { apply, waiting } = useStackChange<Plan>(stack, "rollback", show);
   useEffect(() => {
     let isCurrent = true;
-    setPlan(undefined);
-    apiRequest<RollbackPlan<PlanView>>(`/api/stacks/${encodeURIComponent(stack)}/rollback-plan`, choice).then(
-      (found) => isCurrent && setPlan(found),
-      (reason) => isCurrent && setError(reasonIn(reason)),
+    apiRequest<Plan>(`/api/stacks/${encodeURIComponent(stack)}/rollback-plan`, choice).then(
+      (found) => isCurrent && show(found),
+      (reason) => isCurrent && setPlanned({ key, error: reasonIn(reason) }),
     );
     return () => {
       isCurrent = false;
     };
-  }, [stack, choice]);
-  const { services = [], started = [], cancelled = [], undecided = [] } = plan ?? {};
-  const changed = [...services.map(({ name }) => name), ...started];
-  const restorable = undecided.flatMap(({ name, obstacle }) => (obstacle ? [] : name));
-  const decide = (taken: readonly string[]) =>
-    setChoice({
-      release,
-      services: taken.length > 0 ? [...new Set([...changed, ...taken])] : choice.services,
-      excluded: [...choice.excluded, ...undecided.flatMap(({ name }) => (taken.includes(name) ? [] : name))],
-    });
+  }, [stack, key]);
+  const { services = [], started = [], cancelled = [] } = plan ?? {};
+  // A refused plan lists no services, and excluding one may be the way forward.
+  const shown = [...new Set([...candidates.keys(), ...decisions.keys(), ...(error ? names : [])])].sort();
+  const isDecided = shown.every((name) => decisionOf(candidates.get(name), decisions.get(name)));
   const words = [...choice.services, ...choice.excluded.flatMap((name) => ["--exclude", name])];
   return (
     <Action
@@ -116,41 +135,49 @@ function Rollback({ stack, release, close }: RollbackProps) {
       className="edit"
       run={() => apply({ ...choice, fingerprint: plan?.fingerprint })}
       close={close}
+      hasEdits={false}
       danger={services.some(isRiskyChange) || choice.services.length > 0}
-      disabled={changed.length + cancelled.length === 0 || undecided.length > 0}
+      disabled={services.length + started.length + cancelled.length === 0 || !isDecided}
       command={`skein rollback ${[stack, String(release), ...words].map(shellWord).join(" ")}`}
     >
+      <div class="decisions">
+        {shown.map((name) => (
+          <DecisionField
+            key={name}
+            name={name}
+            candidate={candidates.get(name)}
+            value={decisionOf(candidates.get(name), decisions.get(name))}
+            set={(decision) => setDecisions(new Map([...decisions, [name, decision]]))}
+          />
+        ))}
+      </div>
       <Failure text={error} />
-      {undecided.map((service) => (
-        <p key={service.name} class="bad">
-          {undecidedText(service)}
-        </p>
-      ))}
-      {undecided.length > 0 && (
-        <div class="buttons">
-          <button type="button" onClick={() => decide([])}>
-            Leave as it is
-          </button>
-          {restorable.length > 0 && (
-            <button type="button" onClick={() => decide(restorable)}>
-              Take back too
-            </button>
-          )}
-          {undecided.length > 1 &&
-            undecided.map(({ name }) => (
-              <button
-                key={name}
-                type="button"
-                onClick={() => setChoice({ ...choice, excluded: [...choice.excluded, name] })}
-              >
-                Leave only {name}
-              </button>
-            ))}
-        </div>
-      )}
-      {plan && <RollbackEffects plan={plan} />}
+      {plan ? <RollbackEffects plan={plan} /> : !error && <p class="soft">Planning the rollback …</p>}
       {waiting && <p role="status">{waiting}</p>}
     </Action>
+  );
+}
+
+interface DecisionProps {
+  readonly name: string;
+  readonly candidate: Candidate | undefined;
+  readonly value: Decision | undefined;
+  readonly set: (decision: Decision) => void;
+}
+
+function DecisionField({ name, candidate, value, set }: DecisionProps) {
+  const option = (decision: Decision, label: string) => (
+    <label>
+      <input type="radio" name={name} checked={value === decision} onChange={() => set(decision)} /> {label}
+    </label>
+  );
+  return (
+    <fieldset>
+      <legend>{name}</legend>
+      {candidate?.canGoBack !== false && option("back", candidate?.isCancelled ? "Cancel its run" : "Take back")}
+      {option("stay", "Leave as it is")}
+      {candidate?.question && <p class={value ? "soft" : "bad"}>{candidate.question}</p>}
+    </fieldset>
   );
 }
 
@@ -159,7 +186,9 @@ function RollbackEffects({ plan }: { readonly plan: RollbackPlan<PlanView> }) {
   return (
     <div class="difference">
       {services.length + started.length + cancelled.length + undecided.length === 0 && (
-        <p class="verdict">Nothing needs to change.</p>
+        <p class="verdict">
+          {kept.some(({ isLeftOut }) => isLeftOut) ? "No service is chosen." : "Nothing needs to change."}
+        </p>
       )}
       {contents.length > 0 && <p>Earlier content: {list(contents.map(({ kind, name }) => `${kind} ${name}`))}.</p>}
       {services.map((service) => (

@@ -41,7 +41,7 @@ function Confirmation({ name, close }: { readonly name: string; readonly close: 
             </>
           ))}
       </dl>
-      <p>Volumes and their data stay on the nodes.</p>
+      <p>Its history of releases is deleted, so it cannot be rolled back. Volumes and their data stay on the nodes.</p>
     </Action>
   );
 }

@@ -4,6 +4,7 @@ import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest } from "../api.ts";
 import { reasonIn } from "../format.ts";
 import { navigate } from "../router.ts";
+import { useTopic } from "../subscriptions.ts";
 import { usePermission } from "../capabilities.ts";
 import { Change, Scale, type RequestedChange } from "./change.tsx";
 import { Failure } from "./common.tsx";
@@ -14,7 +15,9 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
   const [reads, operates, isAdmin] = [usePermission("logs"), usePermission("operate"), usePermission("admin")];
   const [request, setRequest] = useState<RequestedChange>();
   const [spec, setSpec] = useState<unknown>();
-  const { id, name, ports, wanted } = service;
+  const { id, name, ports, stack, wanted } = service;
+  const others = [...useTopic("services").rows.values()].filter((other) => other.id !== id);
+  const isLastOfStack = stack !== "" && others.every((other) => other.stack !== stack);
   const [error, setError] = useState("");
   const edit = () => {
     setError("");
@@ -23,6 +26,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
       (reason) => setError(`Failed to load the service: ${reasonIn(reason)}`),
     );
   };
+  const mayStart = isAdmin || !service.isIdleJob;
   const base = { kind: "services", id } as const;
   const published = ports.filter((port) => port.published > 0).map((port) => port.published);
   return (
@@ -40,7 +44,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
       )}
       {operates && (
         <>
-          {service.canRollBack && (
+          {service.canRollBack && mayStart && (
             <button
               type="button"
               onClick={() =>
@@ -56,7 +60,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
             </button>
           )}
           {service.job ? (
-            <JobButton service={service} />
+            (mayStart || service.job.active) && <JobButton service={service} />
           ) : (
             <button
               type="button"
@@ -86,6 +90,9 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
               loses: [
                 wanted === 0 ? "It has no tasks." : `Its ${wanted === 1 ? "task" : `${wanted} tasks`} will be stopped.`,
                 ...(published.length > 0 ? [`Port ${published.join(", ")} will no longer be published.`] : []),
+                ...(isLastOfStack
+                  ? [`It is the last service of ${stack}, whose history of releases is deleted too.`]
+                  : []),
               ],
               ...(published.length > 0 && { confirm: name }),
               done: () => navigate("/services"),

@@ -1,11 +1,12 @@
 /** The dialogs that create and edit a service, through a form or as JSON. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import type { ListedSecret } from "../../src/console-server/types.ts";
+import type { UsedContent } from "../../src/base/stacks/uses.ts";
 import { apiRequest, useApi } from "../api.ts";
 import { at, editsBetween, type FieldChange, mergedSpec } from "../edits.ts";
-import { type Field, fields, specFrom } from "../form.ts";
+import { type Field, fields, specFrom, specFromJson } from "../form.ts";
 import { byName, reasonIn } from "../format.ts";
+import { showWarnings } from "../notices.tsx";
 import { navigate, serviceAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Action, CheckField, TextField } from "./action.tsx";
@@ -17,7 +18,8 @@ export function CreateService({ close }: { readonly close: () => void }) {
   const [isGlobal, setGlobal] = useState(false);
   const Mode = isGlobal ? { Global: {} } : { Replicated: { Replicas: 1 } };
   const create = async (spec: unknown) => {
-    await apiRequest("/api/services/create", { spec });
+    const { warnings } = await apiRequest<{ warnings: string[] }>("/api/services/create", { spec });
+    showWarnings(`Created the service ${at(spec, "Name")}`, warnings);
     navigate(serviceAt(String(at(spec, "Name"))));
   };
   const [draft, setDraft] = useState<Draft>({ typed: {} });
@@ -107,7 +109,7 @@ function SpecForm({ title, verb, spec, draft, setDraft, submit, continues = fals
   const [error, setError] = useState("");
   const run = async () => {
     setError("");
-    await submit(json === undefined ? specFrom(spec, typed) : JSON.parse(json));
+    await submit(json === undefined ? specFrom(spec, typed) : specFromJson(spec, json));
   };
   const showJson = () => {
     try {
@@ -182,12 +184,14 @@ function Choices({
   readonly set: (value: string) => void;
 }) {
   const networks = [...useTopic("networks").rows.values()].filter(({ ingress }) => !ingress);
-  const { value: objects = [] } = useApi<readonly ListedSecret[]>(choices === "networks" ? "" : `/api/${choices}`);
+  const { value: objects = [], error } = useApi<readonly UsedContent[]>(
+    choices === "networks" ? "" : `/api/${choices}`,
+  );
   const options =
     choices === "networks"
       ? networks.map(({ id, name }) => ({ name, line: id }))
       : objects.map(({ id, name }) => ({ name, line: `${id} ${name}` }));
-  if (options.length === 0) return null;
+  if (options.length === 0) return <Failure text={error && `Failed to load the ${choices}: ${error}`} />;
   const chosen = value.split("\n").filter(Boolean);
   // Compare IDs, because a superseded version has been renamed since the spec was written.
   const isSame = (a: string, b: string) => a.split(" ")[0] === b.split(" ")[0];

@@ -1,5 +1,7 @@
 /** Keyboard shortcuts. `?` lists them, and `:` opens a fuzzy search for services and nodes. */
 import { useEffect, useState } from "preact/hooks";
+import { byName } from "../format.ts";
+import { useNodeNames } from "../node-states.ts";
 import { useTopic } from "../subscriptions.ts";
 import { navigate, networkAt, nodeAt, serviceAt } from "../router.ts";
 import { Dialog } from "./common.tsx";
@@ -114,7 +116,14 @@ function Finder({ close }: { readonly close: () => void }) {
     kind: "service",
     at: serviceAt(name),
   }));
-  const nodes = [...useTopic("nodes").rows.values()].map(({ name }) => ({ name, kind: "node", at: nodeAt(name) }));
+  const { label } = useNodeNames();
+  const nodes = [...useTopic("nodes").rows.values()]
+    .sort((a, b) => Number(b.state === "ready") - Number(a.state === "ready"))
+    .map((node) => ({
+      name: node.name,
+      kind: label(node) === node.name ? "node" : `node, ${node.state}`,
+      at: nodeAt(node.id),
+    }));
   const networks = [...useTopic("networks").rows.values()].map(({ name }) => ({
     name,
     kind: "network",
@@ -122,7 +131,7 @@ function Finder({ close }: { readonly close: () => void }) {
   }));
   const found = [...services, ...nodes, ...networks]
     .filter(({ name }) => fuzzyMatches(name, text))
-    .sort((a, b) => a.name.length - b.name.length || (a.name < b.name ? -1 : 1))
+    .sort((a, b) => a.name.length - b.name.length || byName(a, b))
     .slice(0, MAX_RESULTS);
   const open = (at: string | undefined) => {
     if (at === undefined) return;

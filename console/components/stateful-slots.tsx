@@ -34,8 +34,12 @@ export function SlotTable({ slots, move }: SlotTableProps) {
               </span>
             ))}
           </td>
-          <td class="tight">{volume.node && <DataNode node={volume.node} />}</td>
+          <td class="tight">
+            {volume.node && <span class="narrow soft">on </span>}
+            {volume.node && <DataNode node={volume.node} />}
+          </td>
           <td class={`tight ${volume.kind === "anonymous" && volume.pin === "none" ? "warn" : pinTones[volume.pin]}`}>
+            {pinText(slot, volume).startsWith("by ") && <span class="narrow">pinned </span>}
             {pinText(slot, volume)}
           </td>
           <td>{volume.oldCopies.length > 0 && <OldCopyLink volume={volume} />}</td>

@@ -1,6 +1,7 @@
 /** What the Volumes and Images pages share: both list what each node stores. */
 import type { ComponentChildren } from "preact";
 import { useReducer } from "preact/hooks";
+import { shellWord } from "../../src/base/quoting.ts";
 import type { AcrossNodes, NodeResult, ResourceUsers } from "../../src/console-server/types.ts";
 import { apiRequest, useApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
@@ -92,7 +93,7 @@ export function NodeLinks({ nodes }: { readonly nodes: readonly Holder[] }) {
         id === "" ? (
           name
         ) : (
-          <a key={id} class="other" href={nodeAt(name)}>
+          <a key={id} class="other" href={nodeAt(id)}>
             {name}
           </a>
         ),
@@ -121,9 +122,8 @@ export function Users({ users }: { readonly users: ResourceUsers }) {
 interface RemovalProps {
   readonly type: "volume" | "image";
   readonly name: string;
-  /** The names by which the engine removes it. */
-  readonly references: readonly string[];
-  readonly nodes: readonly Holder[];
+  /** Its nodes, each with the names by which that node removes it. */
+  readonly copies: readonly { readonly node: Holder; readonly references: readonly string[] }[];
   readonly warning?: string;
   /** What the removal does, if it deletes no data. */
   readonly effect?: string | undefined;
@@ -131,16 +131,25 @@ interface RemovalProps {
 }
 
 /** Nodes accept no removals from managers, so for other nodes the dialog gives the command. */
-export function Removal({ type, name, references, nodes, warning, effect, done }: RemovalProps) {
+export function Removal({ type, name, copies, warning, effect, done }: RemovalProps) {
   if (!usePermission("admin")) return null;
-  const local = nodes.find((node) => node.local);
-  const others = list(nodes.filter((node) => !node.local).map((node) => node.name));
-  const command = `docker ${type} rm ${references.join(" ")}`;
+  const { node: local, references = [] } = copies.find(({ node }) => node.local) ?? {};
+  const commandFor = (names: readonly string[]) => `docker ${type} rm ${names.map(shellWord).join(" ")}`;
+  const others = Map.groupBy(
+    copies.filter(({ node }) => !node.local),
+    (copy) => commandFor(copy.references),
+  );
   const title = `Remove the ${type} ${name}`;
-  const elsewhere = others && (
-    <p>
-      The console removes {type}s only on its own node. On {others}, run the command below.
-    </p>
+  const elsewhere = others.size > 0 && (
+    <>
+      <p>The console removes {type}s only on its own node.</p>
+      {[...others].map(([command, group]) => (
+        <div key={command}>
+          <h3>On {list(group.map(({ node }) => node.name))}, run:</h3>
+          <Command text={command} />
+        </div>
+      ))}
+    </>
   );
   const caution = warning && <p class="warn">{warning}</p>;
   const run = async () => {
@@ -155,7 +164,7 @@ export function Removal({ type, name, references, nodes, warning, effect, done }
         danger={true}
         run={run}
         close={close}
-        command={command}
+        {...(others.size === 0 && { command: commandFor(references) })}
         {...(type === "volume" && { confirm: name.length === 64 ? name.slice(0, 12) : name })}
       >
         <p>
@@ -172,7 +181,6 @@ export function Removal({ type, name, references, nodes, warning, effect, done }
         <h2>{title}</h2>
         {caution}
         {elsewhere}
-        <Command text={command} />
         <div class="buttons end">
           <button type="button" onClick={close}>
             Close

@@ -64,7 +64,7 @@ export function Tiles({ nodes }: { readonly nodes: readonly NodeRow[] }) {
         const node = nodeOf(at);
         return `${node.name}: ${stateOf(node)}, ${count(node.tasks.running, "task")}`;
       }}
-      open={(at) => navigate(nodeAt(nodeOf(at).name))}
+      open={(at) => navigate(nodeAt(nodeOf(at).id))}
     />
   );
 }

@@ -3,6 +3,8 @@ import { useState } from "preact/hooks";
 import type { DrainVolumes, VolumeMovePlan, VolumeMoveView } from "../../src/swarm/volumes/move-views.ts";
 import { apiRequest, ONCE, useApi } from "../api.ts";
 import { byName, bytes, count, duration, list, reasonIn } from "../format.ts";
+import { useStaleNotice } from "../loading.tsx";
+import { useNodeNames } from "../node-states.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Action, CheckField, TextField } from "./action.tsx";
 import { Command, Failure, Reason } from "./common.tsx";
@@ -40,9 +42,10 @@ function detailOf(move: VolumeMoveView): string {
 
 /** Polls the moves, quickly while a selected one is under way. `states` changes with their progress. */
 export function useVolumeMoves(select: (move: VolumeMoveView) => boolean, when: unknown) {
-  const { value, refresh } = useMoving<{ moves: VolumeMoveView[] }>("/api/volume-moves", when, ({ moves }) =>
+  const { value, refresh, error, at } = useMoving<{ moves: VolumeMoveView[] }>("/api/volume-moves", when, ({ moves }) =>
     moves.some((move) => select(move) && !move.finished),
   );
+  useStaleNotice(0, at === 0 ? error : "");
   const moves = value?.moves.filter(select) ?? [];
   return { moves, states: moves.map(({ id, state }) => `${id} ${state}`).join(), refresh };
 }
@@ -95,6 +98,7 @@ interface DialogProps {
 
 export function MoveDialog({ subject: { service, serviceId, slot }, nodeId, close, done }: DialogProps) {
   const nodes = [...useTopic("nodes").rows.values()].filter(({ id }) => id !== nodeId).sort(byName);
+  const { label, reference } = useNodeNames();
   const [chosen, choose] = useState("");
   const [maxDowntime, setMaxDowntime] = useState("");
   const [verifiesFully, setVerifiesFully] = useState(false);
@@ -114,13 +118,13 @@ export function MoveDialog({ subject: { service, serviceId, slot }, nodeId, clos
       title={`Move ${service}.${slot} with its volumes`}
       verb="Move"
       close={close}
-      command={`skein service move${flags} ${service}.${slot} ${shellWord(plan?.to || "NODE")}`}
+      command={`skein service move${flags} ${service}.${slot} ${shellWord(plan?.to ? reference({ id: plan.toId, name: plan.to }) : "NODE")}`}
       disabled={!plan || plan.refusals.length > 0}
       run={() =>
         apiRequest<VolumeMoveView>(path, {
           slot,
           node: plan?.toId,
-          maxDowntime,
+          maxDowntime: maxDowntime.trim(),
           verify,
           discardNested,
         }).then(done)
@@ -136,9 +140,9 @@ export function MoveDialog({ subject: { service, serviceId, slot }, nodeId, clos
           <option value="" disabled>
             a node …
           </option>
-          {nodes.map(({ id, name }) => (
-            <option key={id} value={id}>
-              {name}
+          {nodes.map((node) => (
+            <option key={node.id} value={node.id}>
+              {label(node)}
             </option>
           ))}
         </select>

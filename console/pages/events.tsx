@@ -19,7 +19,7 @@ export const addressOf = ({ action, attributes, id, type }: StoredEvent): string
   if (type === "service") return serviceAt(attributes.name || id);
   if (type === "task") return serviceAt(attributes.service ?? "");
   if (type === "stack") return stackAt(id);
-  return type === "node" ? nodeAt(attributes.name || id) : undefined;
+  return type === "node" ? nodeAt(id) : undefined;
 };
 
 export const isBad = ({ attributes }: StoredEvent) =>

@@ -79,18 +79,26 @@ function FlowLine({ flow }: { readonly flow: Flow }) {
   return (
     <tr>
       <td class="name">
+        <span class="narrow soft">from </span>
         <Party party={flow.caller} />
       </td>
       <td class="name">
+        <span class="narrow soft">to </span>
         <Party party={flow.callee} />
       </td>
       <td class="tight">{portName(flow)}</td>
       <td class={`tight ${classes[toneOf(flow)]}`}>{flow.verdict}</td>
-      <td class="tight">{number(flow.count)}</td>
+      <td class="tight">
+        {number(flow.count)}
+        <span class="narrow"> {flow.count === 1 ? "time" : "times"}</span>
+      </td>
       <td class="tight">
         <Ago at={flow.last} />
       </td>
-      <td class="tight">{flow.network || <span class="soft">outside</span>}</td>
+      <td class="tight">
+        {flow.network && <span class="narrow soft">on </span>}
+        {flow.network || <span class="soft">outside</span>}
+      </td>
       <td class="mono">{flow.label}</td>
     </tr>
   );

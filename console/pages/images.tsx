@@ -1,29 +1,19 @@
 /** The Images page: the images of all nodes. */
 import type { NodeImage } from "../../src/console-server/types.ts";
-import type { PinnedImageRow } from "../../src/diagnostics/rows/types.ts";
 import { Ago, ServiceLinks, Table } from "../components/common.tsx";
 import { isUsed, Listing, NodeLinks, Removal, Users, usersText, useStored } from "../components/storage.tsx";
 import { matches, parseFilter } from "../filter.ts";
 import { byName, bytes, list } from "../format.ts";
-import { useTopic } from "../subscriptions.ts";
+
+function removalWarning(users: readonly string[], isPinned: boolean): string {
+  if (users.length === 0) return "";
+  const need = `${list(users)} ${users.length === 1 ? "needs" : "need"} it to run or roll back.`;
+  return isPinned ? `No registry has it, and ${need}` : need;
+}
 
 export function ImagesPage() {
   const stored = useStored<NodeImage>("images");
   const terms = parseFilter(stored.filter, ["name", "id", "node", "user"]);
-  const services = [...useTopic("services").rows.values()];
-  /** No registry has such an image, so a service or its rollback depends on the nodes' copies. */
-  const pinnedBy = (id: string) =>
-    services
-      .filter(({ pinnedImages = {} }) =>
-        Object.values<readonly PinnedImageRow[]>(pinnedImages)
-          .flat()
-          .some((image) => image.id === id),
-      )
-      .map(({ name }) => name);
-  const warningFor = (id: string) => {
-    const users = pinnedBy(id);
-    return users.length > 0 ? `No registry has it, and ${list(users)} needs it to run or roll back.` : "";
-  };
   const union = (lists: readonly (readonly string[])[]) => [...new Set(lists.flat())].sort();
   const all = [...Map.groupBy(stored.items, ({ id }) => id)].map(([id, copies]) => {
     const names = union(copies.map((copy) => copy.names));
@@ -35,7 +25,7 @@ export function ImagesPage() {
       short: id.replace("sha256:", "").slice(0, 12),
       services: union(copies.map((copy) => copy.services)),
       containers: union(copies.map((copy) => copy.containers)),
-      neededBy: union([pinnedBy(id), ...copies.map((copy) => copy.namedBy)]),
+      neededBy: union(copies.map((copy) => copy.neededBy)),
       nodes: copies.map(({ node }) => node).sort(byName),
     };
   });
@@ -64,10 +54,6 @@ export function ImagesPage() {
         rows={images}
         row={(image) => {
           const { id, name, names, nodes, copies, short } = image;
-          const unused = copies.filter((copy) => !isUsed(copy));
-          const own = unused.find(({ node }) => node.local) ?? unused[0];
-          // The engine refuses to remove an image by its ID while it has several tags.
-          const references = own && own.names.length > 1 ? own.names : [short];
           return (
             <tr key={id}>
               <td class="name">
@@ -98,10 +84,16 @@ export function ImagesPage() {
                 {!isUsed(image) && (
                   <Removal
                     type="image"
-                    warning={warningFor(id)}
+                    warning={removalWarning(
+                      image.neededBy,
+                      copies.some(({ isPinned }) => isPinned),
+                    )}
                     name={name}
-                    references={references}
-                    nodes={nodes}
+                    // The engine refuses to remove an image by its ID while it has several tags, and each node has its own.
+                    copies={copies.map(({ node, names: tags }) => ({
+                      node,
+                      references: tags.length > 1 ? tags : [short],
+                    }))}
                     done={stored.refresh}
                   />
                 )}

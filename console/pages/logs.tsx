@@ -6,9 +6,10 @@ import { logOrigin, withoutColours } from "../../src/base/log-text.ts";
 import type { LogRow } from "../../src/diagnostics/inspect/types.ts";
 import { useTopic } from "../subscriptions.ts";
 import { choose, useLocation } from "../router.ts";
+import { download } from "../download.ts";
 import { indented, MAX_LINES } from "../log-buffer.ts";
 import { followLogs, type LogCut } from "../log-stream.ts";
-import { clock, count, number } from "../format.ts";
+import { count, dateAndClock, number } from "../format.ts";
 
 const LINE = 18;
 /** The number of lines rendered above and below the viewport. */
@@ -25,6 +26,7 @@ export function LogsPage() {
   const tail = search || query.has("until") ? "all" : String(Number(query.get("tail")) || TAIL);
   const names = [...useTopic("services").rows.values()].map(({ name }) => name).sort();
   const [typed, setTyped] = useState(search);
+  useEffect(() => setTyped(search), [search]);
   /** A standalone container, whose logs are shown on their own. */
   const container = {
     container: query.get("container") ?? "",
@@ -224,7 +226,7 @@ function Lines({
             {fresh > 0 ? `${count(fresh, "new line")}, to the end ↓` : "To the end ↓"}
           </button>
         )}
-        <button type="button" class="plain push" onClick={() => download(lines.current.all)}>
+        <button type="button" class="plain push" onClick={() => download("logs.txt", lines.current.all.map(fileLine))}>
           Download
         </button>
       </p>
@@ -293,7 +295,7 @@ function Line({
     // biome-ignore lint/a11y/useKeyWithClickEvents: the whole line is readable in place; a click only shows it wrapped
     // biome-ignore lint/a11y/noStaticElementInteractions: see above
     <div class={row.stream === "stderr" ? "line err" : "line"} onClick={() => pick(row)}>
-      <time>{clock(row.time)}</time>
+      <time>{dateAndClock(row.time)}</time>
       <b class={`hue${hueOf(row.service + row.slot)}`}>{logOrigin(row)}</b>
       {at < 0 ? (
         text
@@ -312,10 +314,5 @@ function Line({
 const HUES = 6;
 const hueOf = (who: string) => [...who].reduce((sum, letter) => sum + letter.charCodeAt(0), 0) % HUES;
 
-function download(rows: readonly LogRow[]): void {
-  const text = rows.map((row) => `${new Date(row.time).toISOString()} ${logOrigin(row)}@${row.node} ${row.line}\n`);
-  const url = URL.createObjectURL(new Blob(text, { type: "text/plain" }));
-  const link = Object.assign(document.createElement("a"), { href: url, download: "logs.txt", target: "_blank" });
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(url), 10_000);
-}
+const fileLine = (row: LogRow): string =>
+  `${new Date(row.time).toISOString()} ${logOrigin(row)}@${row.node} ${row.line}\n`;

@@ -1,9 +1,10 @@
 /** The page of one overlay network: its settings, its services and its state on each node. */
 import type { NetworkRow } from "../../src/diagnostics/rows/types.ts";
-import { apiRequest, ONCE, useApi } from "../api.ts";
+import { apiRequest, ONCE, useApi, useQuietApi } from "../api.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { Action, Opener, RemovalBlockers } from "../components/action.tsx";
 import { Failure, Port, ReplicaBar, Table } from "../components/common.tsx";
+import { Missing } from "../components/missing.tsx";
 import { FlowGraph } from "../components/flow-graph.tsx";
 import { PolicyCheck } from "../components/policy-check.tsx";
 import { byName, count } from "../format.ts";
@@ -23,16 +24,7 @@ export function NetworkPage({ name }: { readonly name: string }) {
   const { rows, ready } = useTopic("networks");
   const network = [...rows.values()].find((one) => one.name === name || one.id === name);
   if (network) return <Known network={network} />;
-  return (
-    <>
-      <h1>{name}</h1>
-      {ready && (
-        <p class="none">
-          No overlay network has this name. <a href="/networks">All networks</a>
-        </p>
-      )}
-    </>
-  );
+  return <Missing kind="Network" name={name} isKnown={ready} />;
 }
 
 function Known({ network }: { readonly network: NetworkRow }) {
@@ -97,7 +89,7 @@ function Known({ network }: { readonly network: NetworkRow }) {
 }
 
 function Settings({ network }: { readonly network: NetworkRow }) {
-  const { value } = useApi<NetworkOptions>(`/api/networks/${network.id}/options`, 0, ONCE);
+  const { value } = useQuietApi<NetworkOptions>(`/api/networks/${network.id}/options`, 0, ONCE);
   const encrypted = value?.options.encrypted;
   return (
     <dl class="facts">
@@ -139,7 +131,7 @@ function Settings({ network }: { readonly network: NetworkRow }) {
 
 /** A node has the network only while one of its containers uses it. */
 function OnNodes({ id, running }: { readonly id: string; readonly running: number }) {
-  const { value } = useApi<Hosts>("/api/networks/state", `${running}/${useNodeStates()}`);
+  const { value } = useQuietApi<Hosts>("/api/networks/state", `${running}/${useNodeStates()}`);
   if (!value) return null;
   const nodes = value.hosts
     .map((host) => ({ ...host, network: host.networks?.find((one) => one.id === id) }))
@@ -157,7 +149,7 @@ function OnNodes({ id, running }: { readonly id: string; readonly running: numbe
           row={({ id: node, name, network, error }) => (
             <tr key={node}>
               <td class="name">
-                <a href={nodeAt(name)}>{name}</a>
+                <a href={nodeAt(node)}>{name}</a>
               </td>
               <td class={network ? (network.differences > 0 ? "bad" : "good") : "soft"}>
                 {network?.differences

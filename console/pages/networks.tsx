@@ -5,7 +5,7 @@
 import type { ShownNetwork as HostNetwork } from "../../src/diagnostics/inspect/types.ts";
 import type { TrafficRow } from "../../src/diagnostics/watch/types.ts";
 import type { NetworkRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
-import { useApi } from "../api.ts";
+import { useQuietApi } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useNodeStates } from "../node-states.ts";
 import { useTopic } from "../subscriptions.ts";
@@ -46,7 +46,7 @@ function NetworkMap() {
   const terms = parseFilter(query, ["name", "stack", "network", "subnet"]);
   const reach = usePortHost();
   const creates = useSwarmAdmin();
-  const { value: state } = useApi<Hosts>(
+  const { value: state } = useQuietApi<Hosts>(
     ready && rows.size > 0 ? "/api/networks/state" : "",
     `${[...rows.keys()]}/${useNodeStates()}`,
   );
@@ -213,11 +213,12 @@ function Chosen({ service, host }: { readonly service: ServiceRow; readonly host
 /** Lists the nodes that report network drift or cannot be queried. */
 function Broken({ state }: { readonly state: Hosts | undefined }) {
   if (!state) return null;
-  const broken = state.hosts.flatMap(({ error, name, networks = [] }) => [
-    ...(error ? [{ host: name, what: error, bad: false }] : []),
+  const broken = state.hosts.flatMap(({ error, id, name, networks = [] }) => [
+    ...(error ? [{ id, host: name, what: error, bad: false }] : []),
     ...networks
       .filter(({ differences }) => differences > 0)
       .map(({ differences, name: network }) => ({
+        id,
         host: name,
         what: `${network} is out of sync: ${count(differences, "difference")}, being repaired`,
         bad: true,
@@ -228,12 +229,12 @@ function Broken({ state }: { readonly state: Hosts | undefined }) {
     <>
       {broken.length > 0 && (
         <ul class="marks">
-          {broken.map(({ bad, host, what }) => (
-            <li key={host + what} class={bad ? "is-bad" : ""}>
+          {broken.map(({ bad, id, host, what }) => (
+            <li key={id + what} class={bad ? "is-bad" : ""}>
               <span>
                 <b>{host}</b> {what}
               </span>
-              <a class="next" href={nodeAt(host)}>
+              <a class="next" href={nodeAt(id)}>
                 View node<span class="unseen"> {host}</span>
               </a>
             </li>

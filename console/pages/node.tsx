@@ -8,7 +8,7 @@ import type { StatusView } from "../../src/diagnostics/inspect/types.ts";
 import type { NodeRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
 import type { StatefulSlotList } from "../../src/swarm/volumes/slot-views.ts";
-import { useApi } from "../api.ts";
+import { useApi, useQuietApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { Opener } from "../components/action.tsx";
 import { Change, type RequestedChange } from "../components/change.tsx";
@@ -16,30 +16,40 @@ import { State, Table } from "../components/common.tsx";
 import { ContainerTable } from "../components/containers.tsx";
 import { Findings } from "../components/findings.tsx";
 import { Load, traffic, useUsage } from "../components/load.tsx";
+import { Missing } from "../components/missing.tsx";
 import { DrainProgress } from "../components/moves.tsx";
 import { NodeLabels } from "../components/node-actions.tsx";
 import { FreeDisk, UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
 import { WithCode } from "../components/with-code.tsx";
 import { bytes, count } from "../format.ts";
-import { useTasks } from "../node-states.ts";
+import { useNodeNames, useTasks } from "../node-states.ts";
 import { pinnedDataWarnings, slotsPinnedTo } from "../pinned-data.ts";
-import { navigate, serviceAt } from "../router.ts";
+import { navigate, nodeAt, serviceAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
 import { InUse, NodeState } from "./nodes.tsx";
 import { TaskReason, taskTone } from "./service.tsx";
 
 export function NodePage({ name }: { readonly name: string }) {
   const { rows, ready } = useTopic("nodes");
-  const node = [...rows.values()].find((one) => one.name === name || one.id === name);
-  if (node) return <Known node={node} />;
+  const { label } = useNodeNames();
+  const found = [...rows.values()].filter((node) => node.id === name || (!rows.has(name) && node.name === name));
+  const [node] = found;
+  if (!node) return <Missing kind="Node" name={name} isKnown={ready} />;
+  if (found.length === 1) return <Known key={node.id} node={node} />;
   return (
     <>
       <h1>{name}</h1>
-      {ready && (
-        <p class="none">
-          Node not found. <a href="/nodes">All nodes</a>
-        </p>
-      )}
+      <p class="none">{found.length} nodes have this name, as after a host has left and joined again.</p>
+      <ul class="lines">
+        {found.map((namesake) => (
+          <li key={namesake.id}>
+            <a href={nodeAt(namesake.id)} data-row>
+              {label(namesake)}
+            </a>
+            <NodeState node={namesake} />
+          </li>
+        ))}
+      </ul>
     </>
   );
 }
@@ -58,7 +68,7 @@ function Known({ node }: { readonly node: NodeRow }) {
       (row): row is Finding => "level" in row && (row.about === node.id || row.causedBy === `node/${node.id}`),
     ),
   );
-  const slots = useApi<StatefulSlotList>("/api/slots", node.state).value?.slots;
+  const slots = useQuietApi<StatefulSlotList>("/api/slots", node.state).value?.slots;
   const pinned = slots && slotsPinnedTo(node.id, slots);
   return (
     <>
@@ -69,6 +79,8 @@ function Known({ node }: { readonly node: NodeRow }) {
       </div>
       <Findings findings={findings} linked={false} />
       <dl class="facts">
+        <dt>ID</dt>
+        <dd class="mono">{node.id}</dd>
         <dt>Role</dt>
         <dd>{node.role}</dd>
         <dt>Address</dt>
@@ -152,7 +164,7 @@ function Known({ node }: { readonly node: NodeRow }) {
 }
 
 function Devices({ node }: { readonly node: NodeRow }) {
-  const { shared = [], reservable = [] } = useApi<NodeDevices>(`/api/devices/${node.id}`, node.state).value ?? {};
+  const { shared = [], reservable = [] } = useQuietApi<NodeDevices>(`/api/devices/${node.id}`, node.state).value ?? {};
   const facts = Object.entries({ "Shared devices": shared, "Generic resources": reservable });
   return (
     <>
@@ -242,13 +254,14 @@ function Buttons({
 }) {
   const [request, setRequest] = useState<RequestedChange>();
   const { availability, id, name, role } = node;
+  const reference = shellWord(useNodeNames().reference(node));
   const base = { kind: "nodes", id, act: "edit" } as const;
   const available = (to: "active" | "drain" | "pause", title: string) =>
     setRequest({
       ...base,
       title: `${title} ${name}`,
       edits: [{ path: ["Availability"], from: availability, to }],
-      command: `docker node update --availability ${to} ${shellWord(name)}`,
+      command: `docker node update --availability ${to} ${reference}`,
       ...(to === "drain" && { drains: name }),
     });
   const setRole = (to: "manager" | "worker") =>
@@ -256,7 +269,7 @@ function Buttons({
       ...base,
       title: to === "manager" ? `Promote ${name} to manager` : `Demote ${name} to worker`,
       edits: [{ path: ["Role"], from: to === "manager" ? "worker" : "manager", to }],
-      command: `docker node ${to === "manager" ? "promote" : "demote"} ${shellWord(name)}`,
+      command: `docker node ${to === "manager" ? "promote" : "demote"} ${reference}`,
     });
   return (
     <span class="buttons push">
@@ -290,7 +303,7 @@ function Buttons({
               id,
               act: "remove",
               title: `Remove ${name} from the swarm`,
-              command: `docker node rm ${shellWord(name)}`,
+              command: `docker node rm ${reference}`,
               loses: [...dataWarnings, "The node must join again to return to the swarm."],
               done: () => navigate("/nodes"),
             })

@@ -4,6 +4,7 @@ import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
 import type { NodeRow } from "../../src/diagnostics/rows/types.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
+import { useNodeNames } from "../node-states.ts";
 import { memo } from "../memo.ts";
 import { EmptyState } from "../components/containers.tsx";
 import { Opener } from "../components/action.tsx";
@@ -23,8 +24,11 @@ const columnsOf = (node: NodeRow) => ({
   role: rolesOf(node),
   state: stateOf(node),
   message: node.message,
-  availability: node.availability,
   engine: `${node.skein ? "skein" : "docker"} ${node.engine}`,
+});
+
+const hiddenColumnsOf = (node: NodeRow) => ({
+  availability: node.availability,
   label: Object.entries(node.labels)
     .map((pair) => pair.join("="))
     .join(" "),
@@ -38,8 +42,9 @@ export function NodesPage() {
   const query = useLocation().query.get("q") ?? "";
   const terms = parseFilter(query, ["name", "address", "role", "state", "availability", "engine", "label"]);
   const nodes = [...rows.values()]
-    .filter((node) => terms.length === 0 || matches(columnsOf(node), terms))
+    .filter((node) => terms.length === 0 || matches(columnsOf(node), terms, hiddenColumnsOf(node)))
     .sort((a, b) => Number(isHealthy(a)) - Number(isHealthy(b)) || byName(a, b));
+  const { label } = useNodeNames();
   const operates = usePermission("operate");
   const [rebalances, setRebalances] = useState(0);
   const adds = useSwarmAdmin();
@@ -73,7 +78,7 @@ export function NodesPage() {
         <Table
           heads={["Name", "State", "Role", "Tasks", "In use", "Reserved", "Address", "Engine"]}
           rows={nodes}
-          row={(node) => <Line key={node.id} node={node} usage={usage.get(node.id)} />}
+          row={(node) => <Line key={node.id} node={node} label={label(node)} usage={usage.get(node.id)} />}
         />
       )}
       {rows.size > 1 && <RebalanceProgress runs={rebalances} />}
@@ -87,7 +92,13 @@ export function NodeState({ node }: { readonly node: NodeRow }) {
   return <span class={isHealthy(node) ? "good" : isInactive ? "warn" : "bad"}>{stateOf(node)}</span>;
 }
 
-const Line = memo(({ node, usage }: { readonly node: NodeRow; readonly usage: UsageRow | undefined }) => {
+interface LineProps {
+  readonly node: NodeRow;
+  readonly label: string;
+  readonly usage: UsageRow | undefined;
+}
+
+const Line = memo(({ node, label, usage }: LineProps) => {
   const { cpus, memory } = node;
   const reserved = [
     ...(cpus.reserved > 0 ? [`${Math.round((100 * cpus.reserved) / Math.max(1, cpus.total))} % CPU`] : []),
@@ -96,8 +107,8 @@ const Line = memo(({ node, usage }: { readonly node: NodeRow; readonly usage: Us
   return (
     <tr>
       <td class="name">
-        <a href={nodeAt(node.name)} data-row>
-          {node.name}
+        <a href={nodeAt(node.id)} data-row>
+          {label}
         </a>
         {node.message && <span class="why soft">{node.message}</span>}
       </td>

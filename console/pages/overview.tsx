@@ -6,7 +6,7 @@ import { isDegraded } from "../../src/diagnostics/rows/degraded.ts";
 import type { NodeRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import type { Summary } from "../../src/diagnostics/watch/types.ts";
 import type { StoredEvent } from "../../src/engine/event-types.ts";
-import { useApi } from "../api.ts";
+import { useQuietApi } from "../api.ts";
 import { usePortHost } from "../capabilities.ts";
 import { Ago, Port, ReplicaBar } from "../components/common.tsx";
 import { StandaloneContainers } from "../components/containers.tsx";
@@ -131,7 +131,7 @@ function Nodes({ nodes }: { readonly nodes: readonly NodeRow[] }) {
         {shown.map((node) => (
           <li key={node.id} class="card">
             <div class="card-head">
-              <a href={nodeAt(node.name)}>{node.name}</a>
+              <a href={nodeAt(node.id)}>{node.name}</a>
               <span class="soft">
                 {node.role}
                 {node.state === "ready" && `, ${count(node.tasks.running, "task")}`}
@@ -205,7 +205,7 @@ function Services({ services }: { readonly services: readonly ServiceRow[] }) {
 /** Task events are left out, because a single crash loop would fill the list. */
 function RecentChanges({ changedAt }: { readonly changedAt: number }) {
   // Reload at most every two seconds while services change.
-  const { value } = useApi<readonly StoredEvent[]>("/api/events?exclude=task", Math.floor(changedAt / 2_000));
+  const { value } = useQuietApi<readonly StoredEvent[]>("/api/events?exclude=task", Math.floor(changedAt / 2_000));
   return (
     <section>
       <Heading title="Recent changes" href="/events" more="All events" />

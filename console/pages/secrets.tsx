@@ -1,6 +1,6 @@
 /** The Secrets and Configs pages. A secret's value can be entered, but never read. */
 import { useState } from "preact/hooks";
-import type { ListedSecret } from "../../src/console-server/types.ts";
+import type { UsedContent } from "../../src/base/stacks/uses.ts";
 import { apiRequest, ONCE, useApi } from "../api.ts";
 import { useIsManager, useSwarmAdmin } from "../capabilities.ts";
 import { Action, Opener, TextField } from "../components/action.tsx";
@@ -17,15 +17,14 @@ const maxBytes = { secret: 500 << 10, config: 750 << 10 } as const;
 
 export function SecretsPage({ type }: { readonly type: Type }) {
   const [isManager, isAdmin] = [useIsManager(), useSwarmAdmin()];
-  const { value, error, refresh } = useApi<readonly ListedSecret[]>(isManager ? `/api/${type}s` : "");
+  const { value, error, refresh } = useApi<readonly UsedContent[]>(isManager ? `/api/${type}s` : "");
   const query = useLocation().query.get("q") ?? "";
   const terms = parseFilter(query, ["name", "stack", "version", "service"]);
-  const versionOf = versionsIn(value ?? []);
   const shown = (value ?? [])
     .filter((object) => {
-      const { name, stack, services, rollbacks } = object;
-      const service = [...services, ...rollbacks.map((user) => `a rollback of ${user}`)].join(" ") || "unused";
-      return matches({ name, stack, version: versionOf(object), service }, terms);
+      const { name, stack, services } = object;
+      const service = [...services, ...otherUses(object)].join(" ") || "unused";
+      return matches({ name, stack, version: versionText(object), service }, terms);
     })
     .sort((a, b) => byName(a, b) || b.created - a.created);
   return (
@@ -54,7 +53,7 @@ export function SecretsPage({ type }: { readonly type: Type }) {
           row={(object) => (
             <Line
               key={object.id}
-              version={versionOf(object)}
+              version={versionText(object)}
               type={type}
               object={object}
               isAdmin={isAdmin}
@@ -67,27 +66,34 @@ export function SecretsPage({ type }: { readonly type: Type }) {
   );
 }
 
-/** A stack's object keeps its name when its content changes, and the superseded one is renamed to `NAME.vN`. */
-function versionsIn(objects: readonly ListedSecret[]): (object: ListedSecret) => string {
-  const baseOf = ({ name }: ListedSecret) => name.replace(/\.v\d+$/, "");
-  const families = Map.groupBy(objects, (object) => `${object.stack}/${baseOf(object)}`);
-  return (object) => {
-    const family = families.get(`${object.stack}/${baseOf(object)}`) ?? [];
-    if (object.stack === "" || !family.some(({ name }) => name === baseOf(object))) return "";
-    return object.name === baseOf(object) ? "current" : `earlier version of ${baseOf(object)}`;
-  };
+/** A stack's object keeps its name when its content changes, and the superseded one is renamed. */
+const versionText = ({ stack, versionOf }: UsedContent): string =>
+  versionOf ? `earlier version of ${versionOf}` : stack && "current";
+
+/** What needs it besides the services that use it now. */
+function otherUses({ rollbacks, releases, services, isDeployRecord }: UsedContent): string[] {
+  const stacks = Map.groupBy(services.length > 0 ? [] : releases, ({ stack }) => stack);
+  return [
+    ...(rollbacks.length > 0 ? [`a rollback of ${list(rollbacks)}`] : []),
+    ...[...stacks].map(([stack, own]) => {
+      const numbers = own.map(({ number }) => number).sort((a, b) => a - b);
+      return `${own.length === 1 ? "release" : "releases"} ${list(numbers.map(String))} of ${stack}`;
+    }),
+    ...(isDeployRecord ? ["skein deploy, as a project's record"] : []),
+  ];
 }
 
 interface LineProps {
   readonly type: Type;
-  readonly object: ListedSecret;
+  readonly object: UsedContent;
   readonly version: string;
   readonly isAdmin: boolean;
   readonly refresh: () => void;
 }
 
 function Line({ type, object, version, isAdmin, refresh }: LineProps) {
-  const { id, name, stack, created, services, rollbacks } = object;
+  const { id, name, stack, created, services, isDeployRecord } = object;
+  const others = otherUses(object);
   const named = (verb: string) => (
     <>
       {verb}
@@ -109,8 +115,13 @@ function Line({ type, object, version, isAdmin, refresh }: LineProps) {
       <td>
         {services.length > 0 && <span class="narrow soft">used by </span>}
         <ServiceLinks names={services} />
-        {services.length + rollbacks.length === 0 && <span class="soft">unused</span>}
-        {rollbacks.length > 0 && <span class="why soft">a rollback of {list(rollbacks)}</span>}
+        {services.length + others.length === 0 && <span class="soft">unused</span>}
+        {others.map((text) => (
+          <span key={text} class="why soft">
+            {services.length === 0 && <span class="narrow">needed by </span>}
+            {text}
+          </span>
+        ))}
       </td>
       <td class="soft tight">
         <Ago at={created} />
@@ -133,13 +144,18 @@ function Line({ type, object, version, isAdmin, refresh }: LineProps) {
                   title={`Remove the ${type} ${name}`}
                   verb="Remove"
                   danger={true}
+                  {...(others.length > 0 && { confirm: name })}
                   close={close}
                   run={() => apiRequest(`/api/${type}s/${id}/remove`, {}).then(refresh)}
                   command={`docker ${type} rm ${name}`}
                 >
                   <p>Its content cannot be recovered.</p>
-                  {rollbacks.length > 0 && (
-                    <p class="warn">A rollback of {list(rollbacks)} needs it, and would fail.</p>
+                  {others.length > 0 && (
+                    <p class="warn">
+                      {isDeployRecord
+                        ? "Without it, the next skein deploy of its project may not find that project's data."
+                        : `It is needed by ${list(others)}. Without it, such a rollback fails.`}
+                    </p>
                   )}
                 </Action>
               )}

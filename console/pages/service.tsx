@@ -11,6 +11,7 @@ import { Domains, hasDomains } from "../components/domains.tsx";
 import { FlowGraph } from "../components/flow-graph.tsx";
 import { JobFacts } from "../components/job.tsx";
 import { Load, useUsage } from "../components/load.tsx";
+import { Missing } from "../components/missing.tsx";
 import { PolicyCheck } from "../components/policy-check.tsx";
 import { ServiceButtons } from "../components/service-buttons.tsx";
 import { ServiceData } from "../components/service-data.tsx";
@@ -56,19 +57,8 @@ export function TaskReason({ task }: { readonly task: TaskRow }) {
 export function ServicePage({ name }: { readonly name: string }) {
   const { rows, ready } = useTopic("services");
   const service = [...rows.values()].find((one) => one.name === name || one.id === name);
-  if (!service) return ready ? <Missing name={name} /> : <h1>{name}</h1>;
+  if (!service) return <Missing kind="Service" name={name} isKnown={ready} />;
   return <Known service={service} />;
-}
-
-function Missing({ name }: { readonly name: string }) {
-  return (
-    <>
-      <h1>{name}</h1>
-      <p class="none">
-        Service not found. <a href="/services">All services</a>
-      </p>
-    </>
-  );
 }
 
 function Known({ service }: { readonly service: ServiceRow }) {
@@ -77,7 +67,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
   const reach = usePortHost();
   const isAdmin = usePermission("admin");
   const nodes = useTopic("nodes").rows;
-  const terms = parseFilter(query, ["node", "state", "slot", "error", "container", "address"]);
+  const terms = parseFilter(query, ["node", "state", "slot", "error", "container", "address", "id"]);
   const slots = slotRows(tasks, service.mode);
   const shown = slots.filter((slot) => {
     const { task, key } = slot;
@@ -89,9 +79,9 @@ function Known({ service }: { readonly service: ServiceRow }) {
         error: reasonOf(task),
         container: task.container,
         address: task.addresses.map(({ address }) => address).join(" "),
-        id: task.id,
       },
       terms,
+      { id: task.id },
     );
   });
   const running = shown.filter(({ task }) => task.state === "running" && nodes.get(task.node)?.skein);
@@ -223,7 +213,7 @@ function SlotLine({
         <span class="soft">{stateNote(slot)}</span>
         <TaskReason task={task} />
       </td>
-      <td class="tight">{task.node && <a href={nodeAt(task.nodeName)}>{task.nodeName}</a>}</td>
+      <td class="tight">{task.node && <a href={nodeAt(task.node)}>{task.nodeName}</a>}</td>
       <td>
         <Load row={usage} />
       </td>

@@ -20,14 +20,21 @@ const columnsOf = (service: ServiceRow) => ({
   stack: service.stack,
   image: service.image,
   network: networksOf(service),
+  port: service.ports
+    .map(({ published, protocol }) => `:${published}${protocol === "tcp" ? "" : `/${protocol}`}`)
+    .join(" "),
+  mode: service.mode === "replicated" ? "" : `${service.mode} ${service.job?.schedule ?? ""}`,
+  run: service.job ? ((service.job.active ?? service.job.last)?.state ?? "never run") : "",
+  data: service.data ? (service.data === "pinned" ? "pinned" : "stateful") : "",
+  why: troubleOf(service),
+});
+
+const hiddenColumnsOf = (service: ServiceRow) => ({
   port: service.ports.map(({ published, protocol }) => `:${published}/${protocol}`).join(" "),
   published: service.ports.length > 0 ? "yes" : "no",
   mode: `${service.mode} ${service.job?.schedule ?? ""}`,
-  run: service.job ? ((service.job.active ?? service.job.last)?.state ?? "never run") : "",
-  data: service.data ? (service.data === "pinned" ? "pinned" : "stateful") : "",
   // Saved filter URLs may use the older names.
   state: isDegraded(service) ? `degraded lacking${isServiceDown(service) ? " down" : ""}` : "healthy well",
-  why: troubleOf(service),
   stateful: service.data ? "yes" : "no",
   pinned: service.data === "pinned" ? "yes" : "no",
 });
@@ -49,7 +56,9 @@ export function ServicesPage() {
     "stateful",
     "pinned",
   ]);
-  const services = [...rows.values()].filter((service) => matches(columnsOf(service), terms)).sort(byName);
+  const services = [...rows.values()]
+    .filter((service) => matches(columnsOf(service), terms, hiddenColumnsOf(service)))
+    .sort(byName);
   const reach = usePortHost();
   const canChange = usePermission("operate");
   const creates = useSwarmAdmin();

@@ -1,6 +1,10 @@
 /** The Stacks pages. A stack is identified by its label, regardless of the tool that deployed it. */
 
+import { useRef } from "preact/hooks";
+import type { UsedContent } from "../../src/base/stacks/uses.ts";
 import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
+import { useQuietApi } from "../api.ts";
+import { Missing } from "../components/missing.tsx";
 import { useTopic } from "../subscriptions.ts";
 import { EmptyState } from "../components/containers.tsx";
 import { Deploy } from "../components/deploy.tsx";
@@ -9,13 +13,13 @@ import { Releases } from "../components/releases.tsx";
 import { RemoveStack } from "../components/remove-stack.tsx";
 import { StatsCharts } from "../components/service-stats.tsx";
 import { networkAt, serviceAt, stackAt } from "../router.ts";
-import { usePermission, usePortHost } from "../capabilities.ts";
+import { useIsManager, usePermission, usePortHost, useSwarmAdmin } from "../capabilities.ts";
 import { byName, count } from "../format.ts";
 import { countServices, isDegraded, isServiceDown, troubleCounts } from "../../src/diagnostics/rows/degraded.ts";
 
 export function StacksPage() {
   const { rows, ready } = useTopic("services");
-  const change = usePermission("admin");
+  const change = useSwarmAdmin();
   const stacks = Map.groupBy(
     [...rows.values()].filter(({ stack }) => stack !== ""),
     ({ stack }) => stack,
@@ -57,11 +61,24 @@ export function StacksPage() {
 
 export function StackPage({ name }: { readonly name: string }) {
   const { rows, ready } = useTopic("services");
-  const networks = [...useTopic("networks").rows.values()].filter(({ stack }) => stack === name).sort(byName);
+  const { rows: allNetworks, ready: hasNetworks } = useTopic("networks");
+  const networks = [...allNetworks.values()].filter(({ stack }) => stack === name).sort(byName);
   const services = [...rows.values()].filter(({ stack }) => stack === name).sort(byName);
   const reach = usePortHost();
   const change = usePermission("admin");
+  const readsLogs = usePermission("logs");
   const query = new URLSearchParams(services.map((service) => ["service", service.name]));
+  // A stack without services and networks may have left secrets or configs.
+  const isEmpty = ready && hasNetworks && services.length + networks.length === 0;
+  const isManager = useIsManager();
+  const useContents = (kind: string) =>
+    useQuietApi<readonly UsedContent[]>(isEmpty && isManager ? `/api/${kind}` : "").value;
+  const contents = [useContents("secrets"), useContents("configs")];
+  const exists = services.length + networks.length > 0 || contents.flat().some((object) => object?.stack === name);
+  const isMissing = isEmpty && !exists && (!isManager || contents.every(Boolean));
+  const wasShown = useRef(false);
+  wasShown.current ||= exists;
+  if (isMissing || !wasShown.current) return <Missing kind="Stack" name={name} isKnown={isMissing} />;
   return (
     <>
       <div class="head">
@@ -69,9 +86,11 @@ export function StackPage({ name }: { readonly name: string }) {
         <span class="soft">stack</span>
         {services.length > 0 && (
           <span class="buttons push">
-            <a class="button" href={`/logs?${query}`}>
-              Logs
-            </a>
+            {readsLogs && (
+              <a class="button" href={`/logs?${query}`}>
+                Logs
+              </a>
+            )}
             <a class="button" href={`/networks?${new URLSearchParams({ q: `stack:${name}` })}`}>
               Map
             </a>
@@ -88,7 +107,7 @@ export function StackPage({ name }: { readonly name: string }) {
         ))}
       </ul>
       {services.length > 0 && <StatsCharts key={`usage/${name}`} stack={name} />}
-      {services.length > 0 && <Releases key={name} stack={name} />}
+      {services.length > 0 && <Releases key={name} stack={name} services={services} />}
       {networks.length > 0 && (
         <>
           <h2>Networks</h2>

@@ -53,16 +53,21 @@ export function VolumesPage() {
           user: isTombstone(one)
             ? `tombstone: the data has moved to ${one.sealed?.movedTo}`
             : (one.sealed?.reason ??
-              `${usersText({ ...one, services: [...one.services, ...one.mountedBy] })} ${copyRole(one.node.id, uses.get(one.name))?.text ?? ""}`),
+              `${usersText({ ...one, services: [...one.services, ...one.neededBy] })} ${copyRole(one.node.id, uses.get(one.name))?.text ?? ""}`),
         },
         terms,
       ),
     )
     .sort((a, b) => Number(isAnonymous(a)) - Number(isAnonymous(b)) || byName(a, b) || byName(a.node, b.node));
-  const stackOf = new Map(stored.items.map(({ name, stack }) => [name, stack]));
+  const listed = new Map(stored.items.map((volume) => [volume.name, volume]));
+  // A volume on a node that is down is not listed.
+  const driverOf = (name: string) => listed.get(name)?.driver ?? (uses.has(name) ? "local" : "");
   const isShown = (name: string, node: { id: string; name: string } | undefined, user: string) =>
     (stored.nodes.size === 0 || stored.nodes.has("node", node?.id ?? "")) &&
-    matches({ name, node: node?.name ?? "", stack: stackOf.get(name) ?? "", user }, terms);
+    matches(
+      { name, node: node?.name ?? "", stack: listed.get(name)?.stack ?? "", driver: driverOf(name), user },
+      terms,
+    );
   const hasShownVolume = (slot: StatefulSlotView) =>
     slot.volumes.some(({ source, node }) => isShown(source, node, slot.name));
   const shownSlots = slots.value?.slots.filter(hasShownVolume) ?? [];
@@ -128,8 +133,7 @@ export function VolumesPage() {
                     warning={removalWarning(volume, copyRole(node.id, uses.get(name)))}
                     type="volume"
                     name={name}
-                    references={[name]}
-                    nodes={[node]}
+                    copies={[{ node, references: [name] }]}
                     done={stored.refresh}
                   />
                 )}
@@ -155,15 +159,15 @@ function UsedBy({
   readonly nodeId: string;
   readonly uses: readonly VolumeUse[] | undefined;
 }) {
-  const { sealed, mountedBy } = volume;
+  const { sealed, neededBy } = volume;
   if (sealed?.movedTo !== undefined) return <span class="soft">tombstone: the data has moved to {sealed.movedTo}</span>;
   if (sealed) return <span class="warn">{sealed.reason}</span>;
   const role = copyRole(nodeId, uses);
   return (
     <>
-      {!isUsed(volume) && mountedBy.length > 0 ? (
+      {!isUsed(volume) && neededBy.length > 0 ? (
         <span class="soft">
-          no container; in the spec of <ServiceLinks names={mountedBy} />
+          no container; needed to run or roll back <ServiceLinks names={neededBy} />
         </span>
       ) : (
         <Users users={volume} />
@@ -174,11 +178,8 @@ function UsedBy({
 }
 
 function removalWarning(volume: ListedVolume, role: ReturnType<typeof copyRole>): string {
-  const { mountedBy } = volume;
-  if (isTombstone(volume)) {
-    const blocked = isUsed(volume) ? " Remove the stopped containers that refer to it first." : "";
-    return `A container that uses this name on this node then gets an empty volume.${blocked}`;
-  }
+  const { neededBy } = volume;
+  if (isTombstone(volume)) return "A container that uses this name on this node then gets an empty volume.";
   if (role?.isCurrent) return `This is the ${role.text}.`;
-  return mountedBy.length > 0 ? `It may hold the data of ${list(mountedBy)}.` : "";
+  return neededBy.length > 0 ? `It may hold the data of ${list(neededBy)}.` : "";
 }

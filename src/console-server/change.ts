@@ -7,6 +7,9 @@ import { refuseNamelessVariables, withEdits, parseEdits } from "./edit.ts";
 import { recordAudit } from "./audit.ts";
 import { type Kind, roleForEdits, describeChange } from "./permissions.ts";
 import { type PageRequest, type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
+import { list, str, struct } from "../base/go-json.ts";
+import { acceptedEffects, effectsOfPlan, isAccepted, withEffects } from "./plan-check.ts";
+import type { ApplyOutcome } from "./types.ts";
 import { isAdminJob, jobRunRoutes } from "./jobs.ts";
 
 const forceUpdatePath = ["TaskTemplate", "ForceUpdate"];
@@ -54,6 +57,7 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
   async function send(kind: Kind, request: PageRequest, plan: boolean): Promise<unknown> {
     const change = parseChange(request);
     request.require(roleForEdits(kind, change.edits));
+    const accepted = acceptedEffects(request.body);
     const { signal } = request;
     return await retryOnVersionConflict(async () => {
       const found = (await call(target, { path: at(kind, request.params.id), signal })) as SwarmObject;
@@ -61,16 +65,23 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
       const spec = specOf(found, change);
       const query = new URLSearchParams({ version: String(found.Version.Index) });
       if (change.act === "rollback") query.set("rollback", "previous");
-      if (plan && kind === "services" && roleForEdits(kind, change.edits) === "admin") {
-        query.set("strict", "1");
-        refuseNamelessVariables(spec, found.Spec);
+      const preview = async () => {
+        const isStrict = kind === "services" && roleForEdits(kind, change.edits) === "admin";
+        if (isStrict) refuseNamelessVariables(spec, found.Spec);
+        const path = `/skein/v1${at(kind, found.ID)}/plan?${query}${isStrict ? "&strict=1" : ""}`;
+        const view = await call(target, { method: "POST", path, body: spec, signal });
+        return withEffects(view, effectsOfPlan(kind, view));
+      };
+      if (plan) return await preview();
+      if (accepted) {
+        const present = await preview();
+        if (!isAccepted(present, accepted)) return { preview: present } satisfies ApplyOutcome<object>;
       }
-      const where = plan ? `/skein/v1${at(kind, found.ID)}/plan` : `${at(kind, found.ID)}/update`;
       // Do not cancel with the page's request: an update that was sent to the managers takes effect anyway.
-      const result = await call(target, { method: "POST", path: `${where}?${query}`, body: spec });
+      const result = await call(target, { method: "POST", path: `${at(kind, found.ID)}/update?${query}`, body: spec });
       const entry = { type: typeOf[kind], action: actions[change.act], id: found.ID, name: nameOf(found) };
-      if (!plan) await recordAudit(target, request.user, { ...entry, change: describeChange(change.edits) });
-      return result;
+      await recordAudit(target, request.user, { ...entry, change: describeChange(change.edits) });
+      return { warnings: struct({ Warnings: list(str) })(result, "").Warnings } satisfies ApplyOutcome<object>;
     });
   }
 

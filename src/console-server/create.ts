@@ -17,7 +17,7 @@ const newNetwork = struct({
   encrypted: bool,
   labels: dict(str),
 });
-const createdShape = struct({ ID: str, Warnings: list(str) });
+const createdShape = struct({ ID: str, Warnings: list(str), Warning: str });
 const networkShape = struct({ Id: str, Name: str, Created: str, Labels: dict(str), Options: dict(str) });
 
 export function creationRoutes(target: EngineAddress): ConsoleRoute[] {
@@ -39,7 +39,7 @@ export function creationRoutes(target: EngineAddress): ConsoleRoute[] {
     consoleRoute("admin", "POST", "/api/networks/create", async ({ body, user }) => {
       const { attachable, encrypted, internal, labels, name, subnet } = newNetwork(body, "");
       if (name === "") throw invalid("a network needs a name");
-      const { ID: id } = await create("/networks/create", {
+      const { ID: id, Warning: warning } = await create("/networks/create", {
         Name: name,
         Driver: "overlay",
         Attachable: attachable,
@@ -49,7 +49,7 @@ export function creationRoutes(target: EngineAddress): ConsoleRoute[] {
         ...(subnet !== "" && { IPAM: { Config: [{ Subnet: subnet }] } }),
       });
       await recordAudit(target, user, { type: "network", action: "create", id, name });
-      return pageJson({ id });
+      return pageJson({ id, warnings: warning ? [warning] : [] });
     }),
     consoleRoute("viewer", "GET", "/api/networks/:id/options", async ({ params }) => {
       const { Created, Labels, Options } = await inspectNetwork(params.id);

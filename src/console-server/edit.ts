@@ -21,8 +21,9 @@ export function withEdits(document: unknown, edits: readonly SpecEdit[]): unknow
   return edits.reduce((now: unknown, { path, from, to }) => {
     const found = valueAt(now, path);
     if (!same(found, from) && !same(found, to)) {
+      const value = typeof found === "object" ? "" : ` and is now ${found ?? "not set"}`;
       throw conflict(
-        `${path.join(".")} was changed concurrently and is now ${JSON.stringify(found ?? null)}; review it and try again`,
+        `${path.at(-1)} was changed concurrently${value}; nothing was applied, so preview your change again`,
       );
     }
     return withValue(now, path, to);

@@ -1,6 +1,7 @@
 /** Routes that query individual nodes on demand: packet traces, and the state of each node's networks. */
 import { invalid, notFound } from "../base/errors.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
+import { isPort } from "../base/net/host-port.ts";
 import { queryAcrossNodes } from "./node-queries.ts";
 import { type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
 import { redactContainers } from "./redact.ts";
@@ -25,6 +26,8 @@ export function hostRoutes(target: EngineAddress): ConsoleRoute[] {
       const [from, to] = await Promise.all([taskOf(query.get("from"), signal), taskOf(query.get("to"), signal)]);
       if (from.ID === to.ID) throw invalid("cannot trace from a task to itself; choose two different tasks");
       const port = query.get("port");
+      if (port && !isPort(Number(/^(\d+)(?:\/(?:tcp|udp))?$/.exec(port)?.[1])))
+        throw invalid(`invalid port ${port}: expected a number from 1 to 65535, as in 5432 or 53/udp`);
       const ends = new URLSearchParams({ from: from.ID, to: port ? `${to.ID}:${port}` : to.ID });
       return pageJson(await call(target, { path: `/skein/v1/trace?${ends}`, signal }));
     }),

@@ -2,8 +2,8 @@
 
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { SkeinError } from "../base/errors.ts";
-import { anything, dict, int, list, optional, str, struct } from "../base/go-json.ts";
-import { familiar, isImageReference, withDefaultTag } from "../base/image-reference.ts";
+import { anything, bool, dict, int, list, optional, str, struct } from "../base/go-json.ts";
+import { familiar, isImageReference, normalise, withDefaultTag } from "../base/image-reference.ts";
 import { STACK_LABEL } from "../base/policy/identity.ts";
 import { recordAudit } from "./audit.ts";
 import { queryAcrossNodes } from "./node-queries.ts";
@@ -29,9 +29,7 @@ const volumesShape = struct({
     }),
   ),
 });
-const containerSpec = struct({ Image: str, Mounts: list(struct({ Source: str })) });
-const serviceSpec = struct({ Name: str, TaskTemplate: struct({ ContainerSpec: containerSpec }) });
-const servicesShape = list(struct({ Spec: serviceSpec, PreviousSpec: optional(serviceSpec) }));
+const usesShape = list(struct({ reference: str, service: str, isPinned: bool }));
 const imagesShape = list(struct({ Id: str, RepoTags: list(str), RepoDigests: list(str), Size: int, Created: int }));
 
 const resource = optional(struct({ Kind: str, Value: anything }));
@@ -68,40 +66,23 @@ function usersOf(containers: Containers = []): ResourceUsers {
   };
 }
 
-type Services = ReturnType<typeof servicesShape>;
+type Uses = ReadonlyMap<string, ReturnType<typeof usesShape>>;
 
-/** A service that is scaled to zero has no container that shows what it uses. */
-async function servicesOf(target: EngineAddress, signal: AbortSignal): Promise<Services> {
-  const services = await call(target, { path: "/services", signal }).catch((error) => {
+/** What the managers need, by reference. A service that is scaled to zero, or a release, has no container that shows it. */
+async function usesOf(target: EngineAddress, kind: "images" | "volumes", signal: AbortSignal): Promise<Uses> {
+  const uses = await call(target, { path: `/skein/v1/uses/${kind}`, signal }).catch((error) => {
     // The engine is not a manager.
     if (error instanceof SkeinError && error.code === "unavailable") return [];
     throw error;
   });
-  return servicesShape(services, "");
-}
-
-/** Lists the named volumes in the specs of services. */
-function volumesInSpecs(services: Services): Map<string, Set<string>> {
-  const users = new Map<string, Set<string>>();
-  for (const { Spec } of services) {
-    // `skein deploy` names a replica's volume in a branch of a template.
-    for (const name of Spec.TaskTemplate.ContainerSpec.Mounts.flatMap(({ Source }) =>
-      Source.split(/\{\{(?:if|else).*?\}\}/),
-    ))
-      users.set(name, (users.get(name) ?? new Set<string>()).add(Spec.Name));
-  }
-  return users;
+  return Map.groupBy(usesShape(uses, ""), ({ reference }) => reference);
 }
 
 function sealOf({ move, movedTo }: Readonly<Record<string, unknown>>): Pick<ListedVolume, "sealed"> {
   return typeof move === "string" ? { sealed: { reason: move, ...(typeof movedTo === "string" && { movedTo }) } } : {};
 }
 
-async function volumesOf(
-  get: Get,
-  measure: boolean,
-  inSpecs: ReadonlyMap<string, ReadonlySet<string>>,
-): Promise<ListedVolume[]> {
+async function volumesOf(get: Get, measure: boolean, uses: Uses): Promise<ListedVolume[]> {
   // Newer API versions of system/df have another layout.
   const { Volumes } = volumesShape(await get(measure ? "/v1.47/system/df?type=volume" : "/volumes"), "");
   const mounts = (await containersOf(get)).flatMap((container) =>
@@ -115,7 +96,7 @@ async function volumesOf(
     created: Date.parse(CreatedAt) || 0,
     ...usersOf(byVolume.get(Name)),
     ...(Driver === "local" && sealOf(Status)),
-    mountedBy: [...(inSpecs.get(Name) ?? [])],
+    neededBy: (uses.get(Name) ?? []).map(({ service }) => service),
     ...(UsageData && UsageData.Size >= 0 && { size: UsageData.Size }),
   }));
 }
@@ -123,30 +104,23 @@ async function volumesOf(
 /** The name under which an engine lists an image. A digest hides the tag. */
 const listedName = (image: string): string => (isImageReference(image) ? familiar(withDefaultTag(image)) : image);
 
-/** Lists the images that services run or roll back to. */
-const imagesInSpecs = (services: Services) =>
-  services.flatMap(({ Spec, PreviousSpec = Spec }) =>
-    [Spec, PreviousSpec].map(({ TaskTemplate }) => ({
-      service: Spec.Name,
-      image: listedName(TaskTemplate.ContainerSpec.Image),
-    })),
-  );
-
-async function imagesOf(get: Get, inSpecs: ReturnType<typeof imagesInSpecs>): Promise<NodeImage[]> {
+async function imagesOf(get: Get, needed: Uses): Promise<NodeImage[]> {
   const images = imagesShape(await get("/images/json"), "");
   const uses = (await containersOf(get)).flatMap((container) => {
     const mounted = container.Mounts.flatMap(({ Type, Name }) => (Type === "image" ? listedName(Name) : []));
     return [container.ImageID, ...mounted].map((image) => ({ container, image }));
   });
   const containers = Map.groupBy(uses, ({ image }) => image);
-  const specs = Map.groupBy(inSpecs, ({ image }) => image);
   return images.map(({ Id, RepoTags, RepoDigests, Size, Created }) => {
     const keys = [Id, ...RepoTags, ...RepoDigests];
     const users = new Set(keys.flatMap((key) => containers.get(key) ?? []).map(({ container }) => container));
+    const references = [Id, ...[...RepoTags, ...RepoDigests].filter(isImageReference).map(normalise)];
+    const needs = references.flatMap((reference) => needed.get(reference) ?? []);
     return {
       id: Id,
       names: RepoTags.length > 0 ? RepoTags : RepoDigests,
-      namedBy: keys.flatMap((key) => specs.get(key) ?? []).map(({ service }) => service),
+      neededBy: needs.map(({ service }) => service),
+      isPinned: needs.some(({ isPinned }) => isPinned),
       size: Size,
       created: Created * 1000,
       ...usersOf([...users]),
@@ -169,12 +143,12 @@ export function nodeResourceRoutes(target: EngineAddress): ConsoleRoute[] {
     consoleRoute("viewer", "GET", "/api/usage", (request) => across(request, (get) => get("/skein/v1/usage"))),
     consoleRoute("viewer", "GET", "/api/volumes", async (request) => {
       const measure = request.query.has("sizes");
-      const inSpecs = volumesInSpecs(await servicesOf(target, request.signal));
-      return across(request, (get) => volumesOf(get, measure, inSpecs), measure ? MEASURE_TIMEOUT_MS : undefined);
+      const uses = await usesOf(target, "volumes", request.signal);
+      return across(request, (get) => volumesOf(get, measure, uses), measure ? MEASURE_TIMEOUT_MS : undefined);
     }),
     consoleRoute("viewer", "GET", "/api/images", async (request) => {
-      const inSpecs = imagesInSpecs(await servicesOf(target, request.signal));
-      return across(request, (get) => imagesOf(get, inSpecs));
+      const uses = await usesOf(target, "images", request.signal);
+      return across(request, (get) => imagesOf(get, uses));
     }),
     consoleRoute("viewer", "GET", "/api/devices/:node", async ({ params: { node = "" }, signal }) =>
       pageJson(devicesOf(await call(target, { path: `/nodes/${encodeURIComponent(node)}`, signal }))),

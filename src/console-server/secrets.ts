@@ -1,55 +1,26 @@
 /** Routes for secrets and configs. A secret's value only ever travels towards the engine. */
 import { invalid } from "../base/errors.ts";
-import { dict, list, str, struct } from "../base/go-json.ts";
+import { str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
-import type { ListedSecret } from "./types.ts";
-import { STACK_LABEL } from "../base/policy/identity.ts";
+import type { UsedContent } from "../base/stacks/uses.ts";
 
-const objectShape = struct({ ID: str, CreatedAt: str, Spec: struct({ Name: str, Labels: dict(str), Data: str }) });
-const references = struct({ Secrets: list(struct({ SecretID: str })), Configs: list(struct({ ConfigID: str })) });
-const specShape = struct({ Name: str, TaskTemplate: struct({ ContainerSpec: references }) });
-const servicesShape = list(struct({ Spec: specShape, PreviousSpec: specShape }));
+const objectShape = struct({ ID: str, Spec: struct({ Name: str, Data: str }) });
 /** `data` is base64-encoded, as in the Engine API. */
 const newObject = struct({ name: str, data: str });
 
-function idsIn({ TaskTemplate: { ContainerSpec } }: ReturnType<typeof specShape>): Set<string> {
-  const { Configs, Secrets } = ContainerSpec;
-  return new Set([...Secrets.map(({ SecretID }) => SecretID), ...Configs.map(({ ConfigID }) => ConfigID)]);
-}
+export const listContents = async (target: EngineAddress, signal: AbortSignal) =>
+  (await call(target, { path: "/skein/v1/uses/contents", signal })) as readonly UsedContent[];
 
 export function consoleSecretRoutes(target: EngineAddress): ConsoleRoute[] {
   const inspect = async (type: string, id = "") =>
     objectShape(await call(target, { path: `/${type}s/${encodeURIComponent(id)}` }), "");
 
-  async function listOf(type: string, signal: AbortSignal): Promise<ListedSecret[]> {
-    const [objects, services] = await Promise.all(
-      [`/${type}s`, "/services"].map((path) => call(target, { path, signal })),
-    );
-    const uses = servicesShape(services, "").flatMap(({ Spec, PreviousSpec }) => {
-      const current = idsIn(Spec);
-      return [...new Set([...current, ...idsIn(PreviousSpec)])].map((id) => ({
-        id,
-        name: Spec.Name,
-        isCurrent: current.has(id),
-      }));
-    });
-    const byId = Map.groupBy(uses, ({ id }) => id);
-    const usersOf = (id: string, current: boolean) =>
-      (byId.get(id) ?? []).filter(({ isCurrent }) => isCurrent === current).map(({ name }) => name);
-    return list(objectShape)(objects, "").map(({ ID, CreatedAt, Spec }) => ({
-      id: ID,
-      name: Spec.Name,
-      stack: Spec.Labels[STACK_LABEL] ?? "",
-      created: Date.parse(CreatedAt) || 0,
-      services: usersOf(ID, true),
-      rollbacks: usersOf(ID, false),
-    }));
-  }
-
   const both = (type: "secret" | "config") => [
-    consoleRoute("viewer", "GET", `/api/${type}s`, async ({ signal }) => pageJson(await listOf(type, signal))),
+    consoleRoute("viewer", "GET", `/api/${type}s`, async ({ signal }) =>
+      pageJson((await listContents(target, signal)).filter(({ kind }) => kind === type)),
+    ),
     consoleRoute("admin", "POST", `/api/${type}s/create`, async ({ body, user }) => {
       const { name, data } = newObject(body, "");
       if (name === "") throw invalid(`a ${type} needs a name`);

@@ -84,6 +84,12 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
       // A stale or malformed link gets the page, which shows its own "not found" message.
       else if ((status === 404 || status === 400) && isNavigation(request))
         send(response, indexOf(options.files), status);
+      else if (isNavigation(request) && !user)
+        send(
+          response,
+          { kind: "file", type: "text/plain; charset=utf-8", data: Buffer.from(messageOf(error)) },
+          status,
+        );
       else
         send(
           response,

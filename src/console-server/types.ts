@@ -30,8 +30,8 @@ export interface ListedVolume extends ResourceUsers {
   readonly driver: string;
   readonly stack: string;
   readonly created: number;
-  /** The services whose spec mounts a volume of this name, on whichever node. */
-  readonly mountedBy: readonly string[];
+  /** The services that need a volume of this name to run or roll back, on whichever node. */
+  readonly neededBy: readonly string[];
   /**
    * Set if a move or a restore has made the volume unusable. `movedTo` is set once its data has moved to another node.
    */
@@ -61,22 +61,12 @@ export interface NodeImage extends ResourceUsers {
   readonly id: string;
   /** Its tags, or else its digest references. */
   readonly names: readonly string[];
-  /** The services whose current or previous spec names it. */
-  readonly namedBy: readonly string[];
+  /** The services that need it to run or roll back. */
+  readonly neededBy: readonly string[];
+  /** Whether those services may be unable to pull it. */
+  readonly isPinned: boolean;
   readonly size: number;
   readonly created: number;
-}
-
-/** A secret or a config, without its data. */
-export interface ListedSecret {
-  readonly id: string;
-  readonly name: string;
-  readonly stack: string;
-  readonly created: number;
-  /** The services whose current spec refers to it. */
-  readonly services: readonly string[];
-  /** The services that need it only to roll back. */
-  readonly rollbacks: readonly string[];
 }
 
 /** The names of the objects that removing a stack removes. */
@@ -88,9 +78,14 @@ export interface UploadPreview<Plan = unknown> extends StackComparison<Plan> {
   readonly unsetVariables: readonly string[];
 }
 
+/** A plan with a digest of each of its effects. Its request is applied only while it has no other effect. */
+export type CheckedPlan<Plan> = Plan & { readonly effects: readonly string[] };
+
 /** Nothing was changed if there is a `holder`, who is deploying the stack, or a new `preview`. */
 export interface ApplyOutcome<Preview> extends LockState {
   readonly preview?: Preview;
+  /** The engine's warnings about the change that was made. */
+  readonly warnings?: readonly string[];
 }
 
 export interface StackExport {

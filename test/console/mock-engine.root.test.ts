@@ -9,7 +9,7 @@ import type { NodeRow, ServiceRow, TaskRow } from "../../src/diagnostics/rows/ty
 import type { StoredEvent } from "../../src/engine/event-types.ts";
 import { Browser, consoleFor } from "../support/browser.ts";
 import { MockEngine } from "../support/mock-engine.ts";
-import { PASSWORD, teamFor } from "../support/team.ts";
+import { freePort, PASSWORD, teamFor } from "../support/team.ts";
 import { eventually } from "../support/wait.ts";
 
 const engine = new MockEngine();
@@ -34,13 +34,16 @@ const container = { Image: "redis", Args: ["--save", "", "--port", "6379", "a "]
 const spec = { Name: "db", Mode: { Replicated: { Replicas: 1 } }, TaskTemplate: { ContainerSpec: container } };
 const plan = { stay: 1, steps: [], counts: {}, nowhere: 0, parallelism: 1, startFirst: false };
 
-function setNodes(worker: Partial<NodeRow>): void {
+function setNodes(worker: Partial<NodeRow>, leader: Partial<NodeRow> = {}): void {
   const capacity = { reserved: 0, total: 1 };
   const node = (id: string, role: NodeRow["role"]): NodeRow => ({
     ...{ id, name: id, role, address: "192.0.2.1", state: "ready", message: "", availability: "active", labels: {} },
     ...{ engine: "1", skein: false, tasks: { running: 0, wanted: 0 }, cpus: capacity, memory: capacity, version: 1 },
   });
-  const rows = [node("m", "leader"), { ...node("w", "worker"), ...worker }];
+  const rows = [
+    { ...node("m", "leader"), ...leader },
+    { ...node("w", "worker"), ...worker },
+  ];
   engine.setTable("nodes", rows);
   const documents = rows.map(({ id, state }) => ({ ID: id, Description: { Hostname: id }, Status: { State: state } }));
   engine.routes.set("GET /nodes", () => documents);
@@ -58,10 +61,11 @@ beforeEach(async () => {
     "GET /services": [{ ID: "db", Spec: spec }],
     "GET /services/db": { ID: "db", Version: { Index: 1 }, Spec: spec },
     "GET /nodes/w": { ID: "w", Spec: {} },
-    "GET /secrets": [],
-    "GET /configs": [],
+    "GET /skein/v1/uses/contents": [],
+    "GET /skein/v1/uses/images": [],
     "GET /skein/v1/services/db": { networks: [] },
     "GET /skein/v1/networks": [],
+    "GET /skein/v1/uses/volumes": [],
     "GET /skein/v1/slots": { slots: [] },
     "GET /skein/v1/volume-moves": { moves: [] },
     "GET /skein/v1/rebalance": { moves: [], finished: true },
@@ -86,6 +90,7 @@ beforeEach(async () => {
 
 afterEach(async () => {
   for (const tab of browser.context.pages().slice(1)) await tab.close();
+  await browser.context.unrouteAll();
   await browser.context.clearCookies();
   await team?.[Symbol.asyncDispose]();
   browser.checkRequests();
@@ -154,6 +159,71 @@ test("a tab drops what it has loaded when its user is demoted or removed", async
   await signInForm(page);
 });
 
+test("signing out without a connection clears every tab, says that the session is open, and ends it later", async () => {
+  team = await teamFor(engine.socket);
+  await page.goto(`${team.origin}/services/db`);
+  await signIn(page, "anna");
+  const other = await browser.context.newPage();
+  await other.goto(`${team.origin}/services/db`);
+  for (const tab of [page, other]) await tab.getByText("hunter2").first().waitFor({ state: "attached" });
+  const cookies = await browser.context.cookies();
+  browser.expectFailures(/net::ERR_/);
+  await browser.context.route("**/sign-out", (route) => route.abort());
+  await button("Sign out").click();
+  await other.reload();
+  for (const tab of [page, other]) {
+    await tab.getByText(/^The session is still open/).waitFor();
+    assert.doesNotMatch(await tab.content(), /hunter2/);
+  }
+  await browser.context.unrouteAll();
+  await Promise.all([page, other].map(signInForm));
+  await browser.context.addCookies(cookies);
+  assert.equal(await page.evaluate("fetch('/api/about').then(({ status }) => status)"), 401);
+});
+
+test("a tab joins a sign-in that happens while its own request for the session is under way", async () => {
+  team = await teamFor(engine.socket);
+  await page.goto(team.origin);
+  const other = await browser.context.newPage();
+  const signedOut = await page.evaluate<object>("fetch('/session').then((response) => response.json())");
+  const signedIn = Promise.withResolvers<void>();
+  let isDelayed = true;
+  await other.route("**/session", async (route) => {
+    if (!isDelayed) return await route.continue();
+    await signedIn.promise;
+    await route.fulfill({ json: signedOut }).catch(() => {});
+  });
+  // The page repeats its request, and the repetitions must be as old.
+  await other.addInitScript(
+    "const wait = setTimeout; window.setTimeout = (run, ms) => wait(run, ms === 200 ? 60000 : ms)",
+  );
+  await Promise.all([other.waitForRequest("**/session"), other.goto(team.origin, { waitUntil: "commit" })]);
+  await signIn(page, "anna");
+  await other.waitForFunction("sessionStorage.getItem('skein-session')");
+  isDelayed = false;
+  signedIn.resolve();
+  await button("Sign out", other).waitFor();
+});
+
+test("an identity provider that is down leaves the local accounts, and a viewer is offered no logs", async () => {
+  team = await teamFor(engine.socket);
+  const users = JSON.parse(readFileSync(team.users, "utf8"));
+  users.oidc.issuer = `http://127.0.0.1:${await freePort()}`;
+  writeFileSync(team.users, JSON.stringify(users));
+  engine.setTable("services", [{ ...service, stack: "shop" }]);
+  engine.routes.set("GET /skein/v1/stacks/shop/releases", () => ({ releases: [] }));
+  await page.goto(team.origin);
+  await page.getByRole("link", { name: "Continue with Example SSO" }).click();
+  await page
+    .getByRole("alert")
+    .getByText(/identity provider/)
+    .waitFor();
+  await signIn(page, "vera");
+  await page.goto(`${team.origin}/stacks/shop`);
+  await page.getByRole("link", { name: "Map" }).waitFor();
+  assert.equal(await page.getByRole("link", { name: "Logs" }).count(), 0);
+});
+
 test("a page that polls does not keep its session", async () => {
   team = await teamFor(engine.socket, 5 / 3600);
   engine.routes.set("GET /skein/v1/rebalance", () => ({ moves: [], finished: false }));
@@ -209,6 +279,67 @@ test("a down node's tasks are unknown, and its removal leads to the list of node
   browser.expectFailures(/100% 400/);
   await open("/nodes/100%");
   await page.getByText("Node not found.").waitFor();
+});
+
+test("nodes of one name have their own pages and commands, and a missing stack has no actions", async () => {
+  setNodes({ name: "twin", state: "down" }, { name: "twin" });
+  await open("/nodes/twin");
+  await page.getByText(/^2 nodes have this name/).waitFor();
+  assert.equal(await button("Drain …").count(), 0);
+  await open("/nodes");
+  await page.getByRole("row", { name: "down" }).getByRole("link").click();
+  await button("Remove …").click();
+  await page.getByText("docker node rm w", { exact: true }).waitFor();
+  assert.equal(await page.title(), "twin · m");
+
+  await open("/stacks/nosuch");
+  await page.getByText("Stack not found.").waitFor();
+  assert.equal(await button("Remove …").count(), 0);
+});
+
+test("two users publish one port of the tasks twice", async () => {
+  const port = (PublishedPort: number) => ({ Protocol: "tcp", TargetPort: 80, PublishedPort, PublishMode: "ingress" });
+  await open("/services/db");
+  await button("Edit …").click();
+  await page.getByLabel("Ports").fill("9103:80 ");
+  const Spec = { ...spec, EndpointSpec: { Ports: [port(9104)] } };
+  engine.routes.set("GET /services/db", () => ({ ID: "db", Version: { Index: 2 }, Spec }));
+  browser.expectFailures(/plan 409/);
+  await button("Preview changes").click();
+  assert.doesNotMatch(await page.getByText("was changed concurrently").innerText(), /[{"]/);
+  await button("Back to the form").click();
+  const { promise: sent, resolve } = Promise.withResolvers<unknown>();
+  engine.routes.set("POST /services/db/update", (_, body) => resolve(body) ?? {});
+  await button("Preview changes").click();
+  await button("Apply").click();
+  assert.deepEqual(await sent, { ...spec, EndpointSpec: { Ports: [port(9104), port(9103)] } });
+});
+
+test("a form stores what the CLI would, refuses what it would, and shows the engine's warnings", async () => {
+  await open("/services");
+  await page.getByLabel("Replicas of db").pressSequentially(".7");
+  await button("Scale").click();
+  assert.equal(await page.locator(".scale input:invalid").count(), 1);
+  await button("Create a service …").click();
+  await page.getByLabel("Name").fill("db");
+  await page.getByLabel("Image").fill("redis");
+  for (const [label, wrong, message, right] of [
+    ["Replicas", "2.7", /expected a whole number/, "2"],
+    ["Environment", "export A=1", /cannot contain white space/, "# comment\nA=1\nA=2"],
+  ] as const) {
+    const field = page.getByRole("dialog").getByLabel(label);
+    await field.fill(wrong);
+    await button(/^Create$/).click();
+    await page.getByRole("alert").getByText(message).waitFor();
+    await field.fill(right);
+  }
+  const { promise: sent, resolve } = Promise.withResolvers<unknown>();
+  engine.routes.set("POST /services/create", (_, body) => resolve(body) ?? { ID: "db", Warnings: ["it is odd"] });
+  await button(/^Create$/).click();
+  const TaskTemplate = { ContainerSpec: { Image: "redis:latest", Env: ["A=2"] } };
+  assert.deepEqual(await sent, { Name: "db", Mode: { Replicated: { Replicas: 2 } }, TaskTemplate });
+  await page.getByRole("heading", { name: "db", exact: true }).waitFor();
+  await page.getByRole("alert").getByText("it is odd").waitFor();
 });
 
 test("an edit changes only what was typed, and no refusal loses it", async () => {
@@ -276,13 +407,11 @@ test("an edit that is repeated after a conflict keeps the other user's entries",
 
 test("an image without a container is unused only if no service needs it to run or roll back", async () => {
   const digest = (digit: number) => `sha256:${String(digit).repeat(64)}`;
-  const running = (Image: string) => ({ Name: "cron", TaskTemplate: { ContainerSpec: { Image } } });
-  engine.routes.set("GET /services", () => [
-    { ID: "db", Spec: spec },
-    { ID: "cron", Spec: running(`app:2@${digest(2)}`), PreviousSpec: running(`docker.io/library/app:1@${digest(1)}`) },
+  engine.routes.set("GET /skein/v1/uses/images", () => [
+    { service: "db", reference: "docker.io/library/redis:latest" },
+    { service: "db", reference: digest(7), isPinned: true },
+    ...[1, 2].map((digit) => ({ service: "cron", reference: `docker.io/library/app@${digest(digit)}` })),
   ]);
-  const previous = [{ id: digest(7), platform: "linux/amd64", node: "m" }];
-  engine.setTable("services", [{ ...service, pinnedImages: { current: [], previous } }]);
   engine.routes.set("GET /images/json", () => [
     { Id: digest(3), RepoTags: ["redis:latest"] },
     { Id: digest(4), RepoTags: ["previous:1"], RepoDigests: [`app@${digest(1)}`] },
@@ -301,6 +430,42 @@ test("an image without a container is unused only if no service needs it to run 
   assert.deepEqual(await column(4), ["container site", ...services, "unused"]);
   await page.getByRole("searchbox").fill("user:unused");
   await eventually("the filter applies", async () => (await column(1)).join() === "app:2");
+});
+
+test("the command that removes an image on another node has that node's tags", async () => {
+  const tags = [
+    ["app:1", "app:old"],
+    ["app:1", "app:new"],
+  ];
+  let calls = 0;
+  engine.routes.set("GET /images/json", () => [{ Id: `sha256:${"1".repeat(64)}`, RepoTags: tags[calls++ % 2] }]);
+  engine.routes.set("GET /containers/json", () => []);
+  await open("/images");
+  await button("Remove app:1").click();
+  const dialog = page.getByRole("dialog");
+  const [, remote = ""] = /docker image rm app:1 app:(\w+)/.exec(await dialog.innerText()) ?? [];
+  // The nodes respond in any order. The connected one has the other tag.
+  for (const tag of ["1", remote === "old" ? "new" : "old"]) engine.routes.set(`DELETE /images/app%3A${tag}`, () => []);
+  await dialog.getByRole("button", { name: "Remove" }).click();
+  await dialog.getByRole("alert").or(page.locator("main:not(:has(dialog))")).waitFor();
+  assert.equal(await dialog.count(), 0);
+});
+
+test("logs have dates, forget that a node was down, and follow the browser's history", async () => {
+  const time = new Date(2027, 0, 3, 4, 5, 6).getTime();
+  const line = { time, stream: "stdout", service: "db", slot: 1, task: "t", node: "w", line: "hello" };
+  const warnings = ["node w is down", "node w is back"].map((warning) => ({ warning, nodeId: "w" }));
+  engine.routes.set("GET /skein/v1/logs", () => new Set([...warnings, line]));
+  await open("/logs?search=hello");
+  await page.getByText("Jan 03 04:05:06").waitFor();
+  assert.deepEqual(await page.locator("p.warn").allInnerTexts(), ["node w is back"]);
+  await page.getByRole("link", { name: "Logs" }).click();
+  await page.getByLabel("Search").fill("other");
+  await page.goBack();
+  await eventually(
+    "the box has the address's text",
+    async () => (await page.getByLabel("Search").inputValue()) === "hello",
+  );
 });
 
 test("a stack's variables are read as in a .env file", async () => {
@@ -342,6 +507,10 @@ test("logs say where they are cut and lead to earlier lines, shown as they were 
 });
 
 test("filters match what the tables show, and older events stay when new ones arrive", async () => {
+  await open("/services?q=state:healthy");
+  await page.getByRole("link", { name: "db" }).waitFor();
+  await page.getByLabel("Filter").fill("health");
+  await page.getByText("No service matches the filter.").waitFor();
   setNodes({ availability: "drain" });
   await open("/nodes");
   for (const [filter, name] of [

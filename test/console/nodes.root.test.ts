@@ -301,6 +301,28 @@ test("a drain's preview warns of data that stays behind, and moves it once it is
   assert.match(await skein("service", "ls", "nosuch"), /service nosuch not found/);
 });
 
+test("a drain is not applied if it would do more than its preview has shown", async () => {
+  await open("/nodes/worker-1");
+  await click("Drain …");
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText("No task changes.").waitFor();
+  const create = (name: string, ...options: string[]) =>
+    lab.ok("manager", "service", "create", "--detach", `--name=${name}`, onWorker, ...options, "skein/hello");
+  const onWorker = "--constraint=node.hostname==worker-1";
+  await create("late", "--mount=src=late,dst=/data");
+  await create("scratch", "--mount=dst=/scratch");
+  await eventually("both run", async () => (await running("worker-1")).length === 2);
+  await lab.ok("manager", "service", "update", "--detach", "--constraint-rm=node.hostname==worker-1", "scratch");
+  await click(/^Apply$/);
+  await dialog.getByText(/has changed since the preview, so nothing was applied/).waitFor();
+  assert.equal((await spec("worker-1")).Availability, "active");
+  await dialog.getByText("1 task stops and stays down. 1 task moves. One starts without its local data.").waitFor();
+  await dialog.getByText("the data at /scratch is in an anonymous volume").waitFor();
+  await dialog.getByRole("button", { name: "Apply anyway" }).waitFor();
+  await page.goto("about:blank");
+  await lab.ok("manager", "service", "rm", "late", "scratch");
+});
+
 test("a pinned database stays down in a drain, as previewed, and Overview offers its move", async () => {
   await open("/services/ledger");
   await row(/^ledger\.1 books worker-2 by command 1 old copy on worker-1/).waitFor();
@@ -331,7 +353,7 @@ test("the preview of an activation includes the pinned task that waits for the n
     const states = await lab.ok("manager", "service", "ps", "--format", "{{.CurrentState}}", "ledger");
     return /Pending/.test(states) && !/Running/.test(states);
   });
-  await open("/volumes?q=books");
+  await open("/volumes?q=books+driver:local");
   await row(/^ledger\.1 .*manager \(drained\)/).waitFor();
   assert.deepEqual(await accessibilityViolations(page), []);
   await open("/nodes/manager");

@@ -1,10 +1,13 @@
 /** Tests the console's page in a real browser against a real swarm. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { after, afterEach, before, test } from "node:test";
 import type { Page } from "playwright-core";
 import { DeployLock } from "../../src/base/stacks/deploy-lock.ts";
+import { findRoute } from "../../src/console-server/routes.ts";
+import { stackRoutes } from "../../src/console-server/stacks/routes.ts";
 import type { Console } from "../../src/console-server/single-user.ts";
 import { Browser, consoleFor, accessibilityViolations, tabTo } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";
@@ -189,6 +192,78 @@ test("an edit warns of the data that it leaves, and a rollback stops if its targ
   await docker("rm", "books");
 });
 
+test("the engine's warnings are in the previews of an edit and of its rollback", async () => {
+  await lab.ok("manager", "service", "create", "--detach", "--replicas=0", "--name=wary", "skein/hello");
+  await page.goto(at(changing, "/services/wary"));
+  const dialog = page.getByRole("dialog");
+  await page.getByRole("button", { name: "Restart …" }).click();
+  await dialog.getByRole("button", { name: "Apply" }).click();
+  await page.getByText("Last change").waitFor();
+  assert.equal(await page.getByRole("button", { name: "Roll back …" }).count(), 0, "it would change nothing");
+  await page.getByRole("button", { name: "Edit …" }).click();
+  await page.getByLabel("Labels").fill("skein.policy.from=nosuch");
+  await page.getByRole("button", { name: "Preview changes" }).click();
+  await dialog.getByText(/names \S*nosuch, which matches no service/).waitFor();
+  await dialog.getByRole("button", { name: "Apply" }).click();
+  await page.getByRole("button", { name: "Roll back …" }).click();
+  await dialog.getByText(/policy of wary no longer restricts its inbound connections/).waitFor();
+  await page.goto("about:blank");
+  await lab.ok("manager", "service", "rm", "wary");
+});
+
+test("a service with a volume is rolled back, and what its releases need is not unused", async () => {
+  const target = { kind: "unix", path: lab.host("manager").socket } as const;
+  const { route } = findRoute(stackRoutes(target), "POST", "/api/stacks/site/deploy");
+  const user = { name: "ann", from: "here", role: "admin" } as const;
+  for (const V of ["1", "2", "3"]) {
+    const app = { image: "skein/hello", environment: { V }, volumes: ["data:/data"], configs: ["page"] };
+    const services = { app: { ...app, deploy: { replicas: 0 } } };
+    const file = JSON.stringify({
+      version: "3.9",
+      services,
+      volumes: { data: {} },
+      configs: { page: { file: "page" } },
+    });
+    const common = { params: { name: "site" }, query: new URLSearchParams(), signal: new AbortController().signal };
+    await route.handle({ ...common, body: { file, files: { page: btoa(V) } }, user, require() {} } as never);
+  }
+  const dialog = page.getByRole("dialog");
+  const rollBack = (release: number) => page.getByRole("button", { name: `Roll back to ${release} …` });
+  const variables = () =>
+    lab.ok("manager", "service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "site_app");
+  await page.goto(at(changing, "/configs?q=site"));
+  await page.getByRole("row", { name: /^site_page\.v1 .* release 1 of site/ }).waitFor();
+
+  await page.goto(at(changing, "/stacks/site"));
+  await rollBack(1).click();
+  assert.equal(await rollBack(3).count(), 0, "it would change nothing");
+  const submit = dialog.getByRole("button", { name: "Roll back", exact: true });
+  await dialog.getByText(/^site_app has data/).waitFor();
+  assert.ok(await submit.isDisabled());
+  await dialog.getByLabel("Take back").check();
+  await dialog.getByText("skein rollback site 1 site_app").waitFor();
+  assert.deepEqual(await accessibilityViolations(page), []);
+  await submit.click();
+  await page.getByText(/rollback to 1$/).waitFor();
+  assert.equal(await variables(), "[V=1]");
+
+  await page.getByRole("button", { name: "Compose file …" }).click();
+  const [saved] = await Promise.all([page.waitForEvent("download"), dialog.getByText("Download").click()]);
+  assert.match(readFileSync(await saved.path(), "utf8"), /name: site_page\.v1/);
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+
+  await lab.ok("manager", "service", "update", "--detach", "--env-add", "V=edited", "site_app");
+  await rollBack(4).waitFor();
+  await lab.ok("manager", "config", "rm", "site_page.v2");
+  await rollBack(2).click();
+  browser.expectFailures(/rollback-plan 400/);
+  await dialog.getByLabel("Take back").check();
+  await dialog.getByText(/the content that config site_page had in release 2 was removed/).waitFor();
+  await page.goto(at(changing, "/events?q=site"));
+  await page.getByText("to release 1: site_app").waitFor();
+  await lab.ok("manager", "stack", "rm", "site");
+});
+
 test("a trace between two tasks shows where the probe or its reply is lost", async () => {
   await page.goto(at(changing, "/networks?service=pets"));
   await page.getByRole("button", { name: "pets", exact: true }).waitFor();
@@ -204,6 +279,10 @@ test("a trace between two tasks shows where the probe or its reply is lost", asy
   await page.getByRole("button", { name: "Trace", exact: true }).click();
   await page.getByText("No faults found.").waitFor();
   assert.doesNotMatch(await page.getByRole("status").last().innerText(), /\b[a-z0-9]{25}\b/, "names, not IDs");
+  await page.getByLabel("Port", { exact: true }).fill("abc");
+  browser.expectFailures(/trace 400/);
+  await page.getByRole("button", { name: "Trace", exact: true }).click();
+  await page.getByText(/^invalid port abc: expected a number/).waitFor();
   await page.getByLabel("Port", { exact: true }).fill("1");
   await page.getByRole("button", { name: "Trace", exact: true }).click();
   await page.getByText(/The path is broken\. pets\.\d+ on worker-2 listens on port \d+, not on 1\/tcp/).waitFor();

@@ -7,6 +7,8 @@ import type { Locator, Page } from "playwright-core";
 import { call } from "../../src/base/engine-client.ts";
 import type { Console } from "../../src/console-server/single-user.ts";
 import { accessibilityViolations, Browser, consoleFor } from "../support/browser.ts";
+import { LabProject } from "../support/compose-project.ts";
+import { cable } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { PASSWORD, teamFor } from "../support/team.ts";
 import { eventually } from "../support/wait.ts";
@@ -395,6 +397,82 @@ test("the map names 60 services without scrolling sideways; their stack is remov
   await submit("Remove");
   for (const kind of ["service", "secret", "network"]) assert.doesNotMatch(await docker(kind, "ls"), /many/, kind);
   assert.match(await docker("service", "ls"), / db /);
+});
+
+test("a service from the form keeps its task when the CLI scales it, and a risky subnet gets a warning", async () => {
+  await open("/services");
+  await click("Create a service …");
+  await fill({ Name: "plain", Image: "skein/hello" });
+  await submit("Create");
+  await page.getByText("1 of 1").waitFor();
+  const task = await docker("service", "ps", "--quiet", "plain");
+  await docker("service", "update", "--detach", "--label-add", "a=b", "plain");
+  await docker("service", "scale", "plain=2");
+  assert.match(await docker("service", "ps", "--quiet", "--filter=desired-state=running", "plain"), new RegExp(task));
+
+  await open("/networks");
+  await click("Create a network …");
+  await fill({ Name: "lan", Subnet: "10.163.0.0/24" });
+  await submit("Create");
+  await page.getByText(/the subnet 10\.163\.0\.0\/24 contains the address of/).waitFor();
+  await checkOnPhone();
+  await page.goto("about:blank");
+  await docker("network", "rm", "lan");
+  await docker("service", "rm", "plain");
+});
+
+test("what skein deploy has made is in the events, and is not unused", async () => {
+  const app = { image: "skein/hello", volumes: ["./files:/files"], restart: "always" };
+  await using project = await LabProject.create(lab, "proj", { "compose.yaml": { services: { app } }, "files/a": "" });
+  await project.deploy("--yes");
+  await open("/events?q=proj");
+  await page
+    .getByRole("listitem")
+    .filter({ hasText: /stack proj deployed by \S+@.*proj_app/ })
+    .waitFor();
+  await open("/configs");
+  await row(/^project-directory_proj\S+ skein deploy/).waitFor();
+
+  const slotted = ["--name=t0", "--mount=src=t0-{{.Task.Slot}},dst=/data", "--constraint=node.role==manager"];
+  await docker("service", "create", "--quiet", "--replicas=2", ...slotted, "skein/box", "sleep", "1000");
+  await docker("service", "scale", "t0=0");
+  await eventually("its containers are gone", async () => (await docker("ps", "-aq", "--filter=name=t0.")) === "");
+  await open("/volumes?q=t0");
+  for (const slot of [1, 2])
+    await row(new RegExp(`^t0-${slot} manager no container; needed to run or roll back t0`)).waitFor();
+  await docker("stack", "rm", "proj");
+});
+
+test("after a host has joined again, its former node is named by its ID, and its drain says what has moved", async () => {
+  await docker(
+    "service",
+    "create",
+    "--quiet",
+    "--name=free",
+    "--constraint=node.role==worker",
+    "skein/box",
+    "sleep",
+    "1000",
+  );
+  await docker("service", "update", "--detach", "--constraint-rm=node.role==worker", "free");
+  const former = (await inspect("node", "worker-1")).ID;
+  cable(lab, "worker-1", false);
+  await lab.ok("worker-1", "swarm", "leave");
+  cable(lab, "worker-1", true);
+  const token = await docker("swarm", "join-token", "--quiet", "worker");
+  await lab.ok("worker-1", "swarm", "join", "--token", token, (await inspect("node", "manager")).ManagerStatus.Addr);
+  await open("/");
+  await page.locator(".marks li", { hasText: "worker-1 node is down" }).locator("code", { hasText: former }).waitFor();
+  await open("/nodes");
+  await row(/^worker-1 .* down/)
+    .getByRole("link")
+    .click();
+  await click("Drain …");
+  await dialog.getByText(`docker node update --availability drain ${former}`).waitFor();
+  await dialog.getByRole("button", { name: /^Apply/ }).click();
+  await page.getByText(/^Not confirmed: .*tasks? moved/).waitFor();
+  await row(/^free\.1 moved/).waitFor();
+  assert.equal((await inspect("node", former)).Spec.Availability, "drain");
 });
 
 test("the secret's value was never sent to the page", () => {

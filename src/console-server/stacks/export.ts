@@ -62,6 +62,8 @@ class Declarations {
 
 interface Context {
   readonly stack: RunningStack;
+  /** The present names of the secrets and configs, by ID. */
+  readonly contentNames: ReadonlyMap<string, string>;
   readonly declared: Record<"networks" | "volumes" | "secrets" | "configs", Declarations>;
 }
 
@@ -115,11 +117,14 @@ function attachment(value: unknown, service: string, { stack, declared }: Contex
 }
 
 /** Converts a reference to a secret or config. The content stays in the swarm, so the file declares it as external. */
-function fileReference(value: unknown, kind: "Secret" | "Config", declarations: Declarations): Section {
+function fileReference(value: unknown, kind: "Secret" | "Config", { declared, contentNames }: Context): Section {
   const get = reader(value);
+  const declarations = kind === "Secret" ? declared.secrets : declared.configs;
+  // After a rollback, the name in the spec belongs to a later version.
+  const name = contentNames.get(String(get(`${kind}ID`))) ?? String(get(`${kind}Name`));
   const unless = (standard: unknown, given: unknown) => (given === standard ? undefined : given);
   return section({
-    source: declarations.keyOf(String(get(`${kind}Name`)), { external: true }),
+    source: declarations.keyOf(name, { external: true }),
     target: get("File.Name"),
     uid: unless("0", get("File.UID")),
     gid: unless("0", get("File.GID")),
@@ -214,8 +219,8 @@ function service(spec: unknown, name: string, context: Context): Section {
       listAt(spec, "TaskTemplate", "Networks").map((network) => attachment(network, name, context)),
     ),
     volumes: listAt(container, "Mounts").map((mountSpec) => mount(mountSpec, context)),
-    secrets: listAt(container, "Secrets").map((secret) => fileReference(secret, "Secret", context.declared.secrets)),
-    configs: listAt(container, "Configs").map((config) => fileReference(config, "Config", context.declared.configs)),
+    secrets: listAt(container, "Secrets").map((secret) => fileReference(secret, "Secret", context)),
+    configs: listAt(container, "Configs").map((config) => fileReference(config, "Config", context)),
     healthcheck: section({
       test: health("Test"),
       interval: duration(health("Interval")),
@@ -251,7 +256,7 @@ function service(spec: unknown, name: string, context: Context): Section {
   });
 }
 
-export function stackFileOf(stack: RunningStack): string {
+export function stackFileOf(stack: RunningStack, contentNames: Context["contentNames"]): string {
   const declarations = () => new Declarations(stack.name);
   const declared = {
     networks: declarations(),
@@ -261,7 +266,7 @@ export function stackFileOf(stack: RunningStack): string {
   };
   const services = stack.services.map(({ Spec }) => {
     const name = Spec.Name.startsWith(`${stack.name}_`) ? Spec.Name.slice(stack.name.length + 1) : Spec.Name;
-    return [name, service(Spec, name, { stack, declared })];
+    return [name, service(Spec, name, { stack, contentNames, declared })];
   });
   const file = {
     services: Object.fromEntries(services),

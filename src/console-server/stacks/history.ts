@@ -2,7 +2,8 @@
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { int, list, optional, str, struct } from "../../base/go-json.ts";
 import { DeployLock } from "../../base/stacks/deploy-lock.ts";
-import { listReleases, previewRollback } from "../../base/stacks/running.ts";
+import { rollbackChange } from "../../base/stacks/release-event.ts";
+import { callStack, listReleases, previewRollback } from "../../base/stacks/running.ts";
 import type { RollbackPlan } from "../../base/stacks/types.ts";
 import { recordAudit } from "../audit.ts";
 import { type ConsoleRoute, consoleRoute, pageJson } from "../routes.ts";
@@ -14,6 +15,9 @@ export function historyRoutes(target: EngineAddress): ConsoleRoute[] {
   return [
     consoleRoute("viewer", "GET", "/api/stacks/:name/releases", async ({ params: { name = "" } }) =>
       pageJson(await listReleases(target, name)),
+    ),
+    consoleRoute("admin", "GET", "/api/stacks/:name/rollback-targets", async ({ params: { name = "" } }) =>
+      pageJson(await callStack(target, name, { method: "GET", path: "rollback/targets" })),
     ),
     // Only admins may see the plan, because it has the specs' variables.
     consoleRoute("admin", "POST", "/api/stacks/:name/rollback-plan", async ({ body, params: { name = "" } }) =>
@@ -30,7 +34,7 @@ export function historyRoutes(target: EngineAddress): ConsoleRoute[] {
       if (holder) return outcome({ holder });
       if (!(await lock.rollBack(choice, fingerprint)))
         return outcome({ preview: await previewRollback(target, name, choice) });
-      const change = `to release ${preview.target.number}`;
+      const change = rollbackChange(preview);
       await recordAudit(target, user, { type: "stack", action: "rollback", id: name, name, change });
       return outcome({});
     }),

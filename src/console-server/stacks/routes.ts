@@ -4,12 +4,14 @@ import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { str, struct } from "../../base/go-json.ts";
 import { DeployLock } from "../../base/stacks/deploy-lock.ts";
 import type { StackPlan } from "../../base/stacks/plan.ts";
+import { deployChange } from "../../base/stacks/release-event.ts";
 import { replayPlan } from "../../base/stacks/replay.ts";
 import { loadStack } from "../../base/stacks/running.ts";
 import { differingPaths } from "../../base/stacks/specs.ts";
 import type { StackComparison } from "../../base/stacks/types.ts";
 import { recordAudit } from "../audit.ts";
 import { type ConsoleRoute, consoleRoute, pageJson } from "../routes.ts";
+import { listContents } from "../secrets.ts";
 import type { ApplyOutcome, StackExport, UploadPreview } from "../types.ts";
 import { findDockerCli } from "./cli.ts";
 import { planUpload } from "./compare.ts";
@@ -49,7 +51,8 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
     consoleRoute("admin", "GET", "/api/stacks/:name/compose", async ({ params: { name = "" }, signal }) => {
       const [cli, stack] = await prepare(name);
       if (stack.services.length === 0) throw notFound(`stack ${name} not found`);
-      const file = stackFileOf(stack);
+      const contentNames = new Map((await listContents(target, signal)).map(({ id, name }) => [id, name]));
+      const file = stackFileOf(stack, contentNames);
       const omitted = await planUpload(target, cli, stack, parseUpload({ file }), signal).then(omissions, (error) => [
         `unknown, because the file cannot be deployed as it is: ${messageOf(error)}`,
       ]);
@@ -81,9 +84,10 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
         return outcome({ preview: previewOf(comparison, upload) });
 
       const changed = comparison.services.flatMap((service) => (service.changed || service.plan ? service.name : []));
-      const audit = { type: "stack", id: name, name, change: changed.join(", ").slice(0, 1_000) };
+      const audit = { type: "stack", id: name, name, change: deployChange(changed) };
+      const warnings: string[] = [];
       // Without the request's signal: closing the page must not leave the stack half deployed.
-      const apply = async () => void (await replayPlan(target, plan, { signal: lock.signal }));
+      const apply = async () => void warnings.push(...(await replayPlan(target, plan, { signal: lock.signal })));
       const hasChanges = changed.length + comparison.networks.length + comparison.contents.length > 0;
       try {
         await (hasChanges ? lock.release({ commit: "", changed, awaited: plan.order, stopped: [] }, apply) : apply());
@@ -92,7 +96,7 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
         throw new SkeinError("unavailable", `the deploy failed, and may be partly applied: ${messageOf(error)}`);
       }
       await recordAudit(target, user, { ...audit, action: "deploy" });
-      return outcome({});
+      return outcome({ warnings });
     }),
     ...historyRoutes(target),
   ];

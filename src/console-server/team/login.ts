@@ -2,6 +2,7 @@
  * Team sign-in through an identity provider or a local account. The session key is in a host-only, Secure, HttpOnly
  * cookie. origin-check.ts rejects cross-origin requests before the cookie is read.
  */
+import { randomUUID } from "node:crypto";
 import type { IncomingMessage } from "node:http";
 import type { Clock } from "../../base/time/clock.ts";
 import { forbidden, notFound, SkeinError } from "../../base/errors.ts";
@@ -67,11 +68,21 @@ export function teamAuthenticator({
    */
   const failures = new Map<string, string>();
 
+  /** A browser navigation that fails is redirected to the page, which displays this error. */
+  function noteFailure(request: IncomingMessage, ticket: string, error: unknown): void {
+    const why = error instanceof SkeinError ? error.message : "sign-in failed";
+    log(`sign-in from ${fromOf(request)} failed: ${why}`);
+    const [oldest] = failures.keys();
+    if (oldest !== undefined && failures.size >= MAX_FAILURES) failures.delete(oldest);
+    if (ticket !== "") failures.set(ticket, why);
+  }
+
   function openSession(identity: TeamIdentity, request: IncomingMessage): string {
     const role = roleIn(users.file, identity);
     log(`${identity.name} from ${fromOf(request)} ${role ? `signed in with role ${role}` : "has no role"}`);
     if (!role)
       throw forbidden(`${identity.name} has no role; an administrator must assign one in the console's users file`);
+    failures.delete(cookieIn(request, TICKET));
     // The new cookie replaces the browser's previous one.
     sessions.end(cookieIn(request, SESSION));
     return cookie(SESSION, sessions.open(identity, role), "Strict");
@@ -121,8 +132,12 @@ export function teamAuthenticator({
         sessions.end(cookieIn(request, SESSION));
         return pageJson({}, { "Set-Cookie": cookie(SESSION, "", "Strict", EXPIRED) });
       }),
-      openRoute("GET", "/sign-in", async () => {
-        const { ticket, to } = await oidc.begin(settings());
+      openRoute("GET", "/sign-in", async ({ request }) => {
+        const { ticket, to } = await oidc.begin(settings()).catch((error) => {
+          const failed = { ticket: randomUUID(), to: "/" };
+          noteFailure(request, failed.ticket, error);
+          return failed;
+        });
         return { kind: "redirect", to, headers: { "Set-Cookie": cookie(TICKET, ticket, "Lax", "; Max-Age=600") } };
       }),
       openRoute("GET", CALLBACK_PATH, async ({ query, request }) => {
@@ -135,12 +150,7 @@ export function teamAuthenticator({
             headers: { "Set-Cookie": [cookie(TICKET, "", "Lax", EXPIRED), session] },
           };
         } catch (error) {
-          // This request is a browser navigation, so redirect to the page, which displays the error.
-          const why = error instanceof SkeinError ? error.message : "sign-in failed";
-          log(`sign-in from ${fromOf(request)} failed: ${why}`);
-          const [oldest] = failures.keys();
-          if (oldest !== undefined && failures.size >= MAX_FAILURES) failures.delete(oldest);
-          if (ticket !== "") failures.set(ticket, why);
+          noteFailure(request, ticket, error);
           return { kind: "redirect", to: "/" };
         }
       }),

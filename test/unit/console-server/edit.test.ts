@@ -13,7 +13,7 @@ test("an edit changes one field and preserves the others", () => {
 });
 
 test("a concurrent change is a conflict, and repeating an edit is idempotent", () => {
-  assert.throws(() => withEdits(spec, [{ path, from: 3, to: 5 }]), /Mode.Replicated.Replicas was changed concurrently/);
+  assert.throws(() => withEdits(spec, [{ path, from: 3, to: 5 }]), /Replicas was changed concurrently and is now 2/);
   assert.deepEqual(withEdits(spec, [{ path, from: 1, to: 2 }]), spec);
 });
 

@@ -53,6 +53,11 @@ const documents: Readonly<Record<string, unknown>> = {
   "/swarm": { ID: "c", Version: { Index: 4 }, Spec: {}, JoinTokens: { Worker: "TOKEN-W", Manager: "TOKEN-M" } },
   "/services": [{ ID: "db", Spec: uses("new"), PreviousSpec: uses("old") }],
   "/secrets": [secret("new"), secret("old")],
+  "/skein/v1/uses/contents": [
+    { kind: "secret", id: "new" },
+    { kind: "config", id: "site" },
+  ],
+  "/skein/v1/uses/volumes": [{ reference: "data", service: "shop_db" }],
   "/secrets/old": secret("old"),
   "/configs": [],
   "/tasks": [],
@@ -179,18 +184,15 @@ test("bad input is refused before it reaches the engine, and a refused action is
   assert.deepEqual(audited, []);
 });
 
-test("secrets are listed with their users and without their data", async () => {
-  const listed = await request("/api/secrets");
-  assert.doesNotMatch(JSON.stringify(listed), /VALUE/);
-  assert.deepEqual([listed[0].services, listed[0].rollbacks], [["shop_db"], []]);
-  assert.deepEqual([listed[1].services, listed[1].rollbacks], [[], ["shop_db"]]);
+test("the list of secrets is the engine's, without the configs", async () => {
+  assert.deepEqual(await request("/api/secrets"), [{ kind: "secret", id: "new" }]);
 });
 
 test("volumes are listed without their options, and nodes that cannot respond are named", async () => {
   const { nodes } = await request("/api/volumes");
   assert.doesNotMatch(JSON.stringify(nodes), /VALUE/);
   const [data, used] = nodes[0].value;
-  assert.deepEqual([data.containers, data.mountedBy, used.containers], [[], ["shop_db"], ["tool"]]);
+  assert.deepEqual([data.containers, data.neededBy, used.containers], [[], ["shop_db"], ["tool"]]);
   assert.deepEqual([nodes[1].error, nodes[2].error], ["the node is down", "it runs another engine"]);
   const { signal } = new AbortController();
   const slow = await queryAcrossNodes(target, { nodes: ["here"], signal, timeoutMs: 50, run: (get) => get("/hang") });

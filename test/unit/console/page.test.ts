@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { describeTasks, layoutFor } from "../../../console/task-layout.ts";
-import { editsBetween } from "../../../console/edits.ts";
+import { at, editsBetween } from "../../../console/edits.ts";
 import { matches, parseFilter } from "../../../console/filter.ts";
-import { fields, specFrom } from "../../../console/form.ts";
+import { fields, specFrom, specFromJson } from "../../../console/form.ts";
 import { planSentence } from "../../../console/plan.ts";
 import { changeOf } from "../../../src/console-server/event-text.ts";
 import { folded, nameOf } from "../../../console/event-format.ts";
@@ -83,9 +83,28 @@ test("a form changes only the edited fields", () => {
     { image: " " },
     { replicas: "-1" },
     { order: "x" },
+    { parallelism: "1.5" },
+    { replicas: "1e3" },
+    { cpus: "0x1" },
+    { labels: "a b=c" },
   ];
   for (const wrong of wrongs) {
     assert.throws(() => specFrom(spec, wrong), Error, JSON.stringify(wrong));
+  }
+});
+
+test("an image is spelled as the CLI stores it, also in JSON", () => {
+  const digest = `@sha256:${"0".repeat(64)}`;
+  const id = "0".repeat(64);
+  const images = { "docker.io/library/redis": "redis:latest", "host:5000/a": "host:5000/a:latest", [id]: id };
+  for (const [Image, stored] of Object.entries({
+    ...images,
+    [`a${digest}`]: `a${digest}`,
+    [`a:2${digest}`]: `a:2${digest}`,
+  })) {
+    const json = JSON.stringify({ TaskTemplate: { ContainerSpec: { Image } } });
+    for (const result of [specFrom(spec, { image: Image }), specFromJson(spec, json)])
+      assert.equal(at(result, "TaskTemplate", "ContainerSpec", "Image"), stored);
   }
 });
 
