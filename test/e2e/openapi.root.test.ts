@@ -62,6 +62,7 @@ test("every route responds as described", async () => {
   await check("GET doctor/ports", `doctor/ports?services=${await docker("service inspect -f {{.ID}} s_web")}`);
   await check("POST services/warnings", "", web.Spec);
   await check("GET store");
+  for (const kind of ["contents", "images", "volumes"]) await check(`GET uses/${kind}`);
   await check("POST nodes/{id}/drain/images", "nodes/worker-1/drain/images");
   await check("POST images/replicate");
   await check("GET tasks/{id}/last-lines", `tasks/${await docker("service ps -q s_db")}/last-lines`);
@@ -85,6 +86,7 @@ test("every route responds as described", async () => {
   const { fingerprint } = (await docked("/skein/v1/stacks/r/rollback/plan", { release: 1 })) as { fingerprint: string };
   await check("POST stacks/{name}/rollback", "stacks/r/rollback", { release: 1, lock, fingerprint });
   await check("GET stacks/{name}/releases", "stacks/r/releases");
+  await check("GET stacks/{name}/rollback/targets", "stacks/r/rollback/targets");
   await check("DELETE stacks/{name}/lock", `stacks/r/lock?id=${lock}`);
   const root = `${lab.host("manager").stateDir}/copied`;
   await check("PUT paths/content", `paths/content?root=${root}`, emptyDirectoryArchive());

@@ -76,7 +76,10 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
       const next = { ...service, spec: rollback ? service.previousSpec : spec };
       const running = control.tasks().filter((task) => task.serviceId === service.id && isDesiredRunning(task));
       const emptied = new Set(view.counts["is replaced"] ? running.flatMap(anonymousPaths) : []);
-      const leftData = [...leftDataWarnings(service, next, control.pins(nameOf(next))), ...[...emptied].map(anonymousWarning)];
+      const leftData = [
+        ...leftDataWarnings(service, next, control.pins(nameOf(next))),
+        ...[...emptied].map(anonymousWarning),
+      ];
       const draft = control.draft();
       const updated = await draft.updateService(service.id, version, spec, rollback);
       const warnings = [

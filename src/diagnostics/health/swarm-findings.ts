@@ -42,7 +42,11 @@ function nodeFinding(node: Node, spare: number, nodes: readonly Node[]): Finding
   const inCommands = inCommandsOf(node, nodes);
   if (reachable === false) {
     const why = spare > 0 ? `${count(spare, "more manager")} may fail` : "if one more fails, nothing can be changed";
-    const found = finding("manager-unreachable", subjectOf(node), { what: "manager is not reachable", why, inCommands });
+    const found = finding("manager-unreachable", subjectOf(node), {
+      what: "manager is not reachable",
+      why,
+      inCommands,
+    });
     return state === "ready" ? { ...found, remedy: RUNNING_MANAGER_REMEDY } : found;
   }
   if (state !== "ready")
