@@ -72,21 +72,21 @@ const wordLines = (path: readonly string[]) => itemLines<string>(path, (word) =>
 type Pair = readonly [name: string, value?: string | undefined];
 
 const pairText = ([name, value]: Pair): string =>
-  (quoted(name) || '""') + (value === undefined ? "" : `=${quoted(value)}`);
+  (/^#|^$|\s/.test(name) ? JSON.stringify(name) : quoted(name)) + (value === undefined ? "" : `=${quoted(value)}`);
 
-/** Reads a line as `--env-file` and `--label-file` do: it skips a comment, and refuses white space in a name. */
+/** Reads a line as `--env-file` and `--label-file` do: it skips a comment, and refuses white space in an unquoted name. */
 function parsePair(what: string, line: string): Pair | undefined {
   if (line.startsWith("#")) return undefined;
   const [given = "", value] = line.split(/=(.*)/s);
   const name = unquoted(given.trim());
   if (name === "") throw new Error(`invalid ${what} ${line}: expected name=value`);
-  if (/\s/.test(name)) throw new Error(`invalid ${what} "${name}": a name cannot contain white space`);
+  if (name === given.trim() && /\s/.test(name))
+    throw new Error(`invalid ${what} "${name}": a name cannot contain white space`);
   return [name, value === undefined ? value : unquoted(value.trim())];
 }
 
-const variablesPath = [...container, "Env"];
-const variableLines = itemLines<string>(
-  variablesPath,
+const variables = itemLines<string>(
+  [...container, "Env"],
   (entry) => {
     const [name = "", value] = entry.split(/=(.*)/s);
     return pairText([name, value]);
@@ -96,16 +96,6 @@ const variableLines = itemLines<string>(
       ?.filter((part) => part !== undefined)
       .join("="),
 );
-
-const variables = {
-  read: variableLines.read,
-  /** As with the CLI, the last value of a name replaces the others. */
-  write(spec: unknown, text: string): unknown {
-    const entries = list(at(variableLines.write(spec, text), ...variablesPath));
-    const byName = new Map(entries.map((entry) => [String(entry).split("=")[0], entry]));
-    return put(spec, variablesPath, byName.size > 0 ? [...byName.values()] : undefined);
-  },
-};
 
 const pairsOf = (labels: unknown): Pair[] =>
   Object.entries(isObject(labels) ? labels : {}).map(([name, value]) => [name, String(value)]);

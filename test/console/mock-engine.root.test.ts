@@ -186,22 +186,20 @@ test("a tab joins a sign-in that happens while its own request for the session i
   await page.goto(team.origin);
   const other = await browser.context.newPage();
   const signedOut = await page.evaluate<object>("fetch('/session').then((response) => response.json())");
-  const signedIn = Promise.withResolvers<void>();
-  let isDelayed = true;
-  await other.route("**/session", async (route) => {
-    if (!isDelayed) return await route.continue();
-    await signedIn.promise;
-    await route.fulfill({ json: signedOut }).catch(() => {});
-  });
-  // The page repeats its request, and the repetitions must be as old.
-  await other.addInitScript(
-    "const wait = setTimeout; window.setTimeout = (run, ms) => wait(run, ms === 200 ? 60000 : ms)",
-  );
-  await Promise.all([other.waitForRequest("**/session"), other.goto(team.origin, { waitUntil: "commit" })]);
+  // Holds the request and all of its repetitions, until `respond` gives them one old response.
+  await other.addInitScript(`{
+    const [send, held] = [fetch, Promise.withResolvers()];
+    window.fetch = (path, options) => (path === "/session" ? (window.isHeld = true) && held.promise : send(path, options));
+    window.respond = (body) => {
+      window.fetch = send;
+      held.resolve({ json: async () => body });
+    };
+  }`);
+  await other.goto(team.origin, { waitUntil: "commit" });
+  await eventually("the tab has asked", () => other.evaluate<boolean>("window.isHeld === true"));
   await signIn(page, "anna");
-  await other.waitForFunction("sessionStorage.getItem('skein-session')");
-  isDelayed = false;
-  signedIn.resolve();
+  await eventually("the tab has heard", () => other.evaluate<boolean>("'skein-session' in sessionStorage"));
+  await other.evaluate(`respond(${JSON.stringify(signedOut)})`);
   await button("Sign out", other).waitFor();
 });
 
@@ -325,7 +323,7 @@ test("a form stores what the CLI would, refuses what it would, and shows the eng
   await page.getByLabel("Image").fill("redis");
   for (const [label, wrong, message, right] of [
     ["Replicas", "2.7", /expected a whole number/, "2"],
-    ["Environment", "export A=1", /cannot contain white space/, "# comment\nA=1\nA=2"],
+    ["Environment", "export A=1", /cannot contain white space/, "# comment\nA=2"],
   ] as const) {
     const field = page.getByRole("dialog").getByLabel(label);
     await field.fill(wrong);
@@ -433,22 +431,19 @@ test("an image without a container is unused only if no service needs it to run 
 });
 
 test("the command that removes an image on another node has that node's tags", async () => {
-  const tags = [
-    ["app:1", "app:old"],
-    ["app:1", "app:new"],
-  ];
-  let calls = 0;
-  engine.routes.set("GET /images/json", () => [{ Id: `sha256:${"1".repeat(64)}`, RepoTags: tags[calls++ % 2] }]);
+  engine.routes.set("GET /images/json", (_query, _body, node) => [
+    { Id: `sha256:${"1".repeat(64)}`, RepoTags: ["app:1", node === "w" ? "app:old" : "app:new"] },
+  ]);
   engine.routes.set("GET /containers/json", () => []);
+  const removed: string[] = [];
+  for (const tag of ["1", "new", "old"]) engine.routes.set(`DELETE /images/app%3A${tag}`, () => [removed.push(tag)]);
   await open("/images");
   await button("Remove app:1").click();
   const dialog = page.getByRole("dialog");
-  const [, remote = ""] = /docker image rm app:1 app:(\w+)/.exec(await dialog.innerText()) ?? [];
-  // The nodes respond in any order. The connected one has the other tag.
-  for (const tag of ["1", remote === "old" ? "new" : "old"]) engine.routes.set(`DELETE /images/app%3A${tag}`, () => []);
+  await dialog.getByText("docker image rm app:1 app:old").waitFor();
   await dialog.getByRole("button", { name: "Remove" }).click();
-  await dialog.getByRole("alert").or(page.locator("main:not(:has(dialog))")).waitFor();
-  assert.equal(await dialog.count(), 0);
+  await dialog.waitFor({ state: "detached" });
+  assert.deepEqual(removed, ["1", "new"]);
 });
 
 test("logs have dates, forget that a node was down, and follow the browser's history", async () => {

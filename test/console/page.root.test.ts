@@ -193,13 +193,15 @@ test("an edit warns of the data that it leaves, and a rollback stops if its targ
 });
 
 test("the engine's warnings are in the previews of an edit and of its rollback", async () => {
-  await lab.ok("manager", "service", "create", "--detach", "--replicas=0", "--name=wary", "skein/hello");
+  const wary = ["--replicas=0", "--name=wary", "--network=pets-net", "skein/hello"];
+  await lab.ok("manager", "service", "create", "--detach", ...wary);
   await page.goto(at(changing, "/services/wary"));
   const dialog = page.getByRole("dialog");
   await page.getByRole("button", { name: "Restart …" }).click();
   await dialog.getByRole("button", { name: "Apply" }).click();
   await page.getByText("Last change").waitFor();
-  assert.equal(await page.getByRole("button", { name: "Roll back …" }).count(), 0, "it would change nothing");
+  // Once the restart has ended, a rollback would change nothing.
+  await page.getByRole("button", { name: "Roll back …" }).waitFor({ state: "detached" });
   await page.getByRole("button", { name: "Edit …" }).click();
   await page.getByLabel("Labels").fill("skein.policy.from=nosuch");
   await page.getByRole("button", { name: "Preview changes" }).click();

@@ -9,22 +9,24 @@ import { text } from "node:stream/consumers";
 import { notFound, SkeinError } from "../../src/base/errors.ts";
 
 /** Returns a document, or a `Set` of lines for a stream that stays open. It may throw a `SkeinError`. */
-type Handler = (query: URLSearchParams, body: unknown) => unknown;
+type Handler = (query: URLSearchParams, body: unknown, node: string | undefined) => unknown;
 
 export class MockEngine implements AsyncDisposable {
   readonly #dir = mkdtempSync(join(tmpdir(), "skein-mock-"));
   readonly socket = join(this.#dir, "engine.sock");
-  /** By "METHOD /path". Requests through a node's tunnel get the same responses. */
+  /** By "METHOD /path". A request through a node's tunnel has the same handler, which gets the node's ID. */
   readonly routes = new Map<string, Handler>();
   /** The connection of each exec that was started, and what was typed into it. */
   readonly shells: { readonly connection: Duplex; input: string }[] = [];
   readonly #tables = new Map<string, readonly object[]>();
   readonly #watchers = new Map<ServerResponse, string>();
+  readonly #tunnels = new WeakMap<Duplex, string | undefined>();
   readonly #server = createServer((request, response) => void this.#reply(request, response));
 
   async listen(): Promise<void> {
     this.#server.on("upgrade", (request: IncomingMessage, connection: Duplex) => {
       connection.write("HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n");
+      this.#tunnels.set(connection, /\/nodes\/(\w+)\/connect/.exec(request.url ?? "")?.[1]);
       if (!request.url?.startsWith("/exec/")) return void this.#server.emit("connection", connection);
       const shell = { connection, input: "" };
       this.shells.push(shell);
@@ -55,7 +57,7 @@ export class MockEngine implements AsyncDisposable {
     try {
       const handler = this.routes.get(`${request.method} ${pathname}`);
       if (!handler) throw notFound(`the mock has no route ${pathname}`);
-      const result = await handler(searchParams, body && JSON.parse(body));
+      const result = await handler(searchParams, body && JSON.parse(body), this.#tunnels.get(request.socket));
       if (!(result instanceof Set)) return void response.end(JSON.stringify(result));
       response.write([...result].map((line) => `${JSON.stringify(line)}\n`).join(""));
     } catch (error) {

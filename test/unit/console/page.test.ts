@@ -93,6 +93,12 @@ test("a form changes only the edited fields", () => {
   }
 });
 
+test("a label whose name looks like a comment, or has a space, survives an edit of its value", () => {
+  const labelled = { Labels: { "#a": "1", "b c": "1" } };
+  const text = fields.find(({ name }) => name === "labels")?.read(labelled) ?? "";
+  assert.deepEqual(specFrom(labelled, { labels: text.replaceAll("1", "2") }), { Labels: { "#a": "2", "b c": "2" } });
+});
+
 test("an image is spelled as the CLI stores it, also in JSON", () => {
   const digest = `@sha256:${"0".repeat(64)}`;
   const id = "0".repeat(64);
