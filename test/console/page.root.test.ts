@@ -606,7 +606,7 @@ test("a Compose file is previewed before it is deployed; removing a published se
   await lab.ok("manager", "service", "create", ...added, "skein/hello");
   await page.getByRole("button", { name: "Roll back to 1 …" }).click();
   await dialog.getByText("shop_added cannot go back, because it is not part of release 1.").waitFor();
-  await dialog.getByRole("button", { name: "Leave as it is" }).click();
+  await dialog.getByRole("group", { name: "shop_added" }).getByLabel("Leave as it is").check();
   await dialog.getByText("shop_added stays: it is excluded.").waitFor();
   await dialog.getByRole("heading", { name: "shop_door" }).waitFor();
   await dialog.getByRole("button", { name: "Roll back", exact: true }).click();

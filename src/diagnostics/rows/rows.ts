@@ -18,6 +18,7 @@ import { isOver, isDesiredRunning, stateOf, isJob, isLost, isSkeinNode } from ".
 import { serviceStatuses, taskError } from "../../swarm/status/service-status.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
 import { hasNoReplicas } from "../../swarm/manager/deciding/jobs/record.ts";
+import { canonicalTaskSpec } from "../../swarm/manager/deciding/records/canonical-spec.ts";
 import { memoize } from "../../base/collections/memo.ts";
 import { isSameServiceSpec } from "../../swarm/releases/restored-spec.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
@@ -142,12 +143,14 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
 
 /** Whether a rollback would change a setting, or end a restart that is under way. */
 const hasEarlierSpec = memoize(({ spec, previousSpec, updateStatus }: Service): boolean => {
-  if (!spec || !previousSpec?.task) return false;
+  if (!spec?.task || !previousSpec?.task) return false;
   const isUnderWay = [UpdateStatus_UpdateState.UPDATING, UpdateStatus_UpdateState.PAUSED].includes(
     updateStatus?.state ?? 0,
   );
-  const forceUpdate = (isUnderWay ? previousSpec : spec).task?.forceUpdate ?? 0n;
-  return !isSameServiceSpec(spec, { ...previousSpec, task: { ...previousSpec.task, forceUpdate } });
+  const task = canonicalTaskSpec(spec.task, spec.mode);
+  const earlier = canonicalTaskSpec(previousSpec.task, previousSpec.mode);
+  if (!isUnderWay) earlier.forceUpdate = task.forceUpdate;
+  return !isSameServiceSpec({ ...spec, task }, { ...previousSpec, task: earlier });
 });
 
 export function serviceRow(service: Service, tasks: readonly Task[], lookups: SwarmRows): ServiceRow {
