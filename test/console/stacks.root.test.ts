@@ -12,13 +12,13 @@ import { after, before, test } from "node:test";
 import type { EngineAddress } from "../../src/base/engine-client.ts";
 import { findRoute } from "../../src/console-server/routes.ts";
 import { stackRoutes } from "../../src/console-server/stacks/routes.ts";
+import { bundledDir } from "../../src/base/process/programs.ts";
 import type { StackComparison } from "../../src/base/stacks/types.ts";
 import type { StackExport } from "../../src/console-server/types.ts";
 import { dockerCli } from "../../src/lab/docker.ts";
 import { runCommand } from "../../src/lab/process.ts";
 import { flags } from "../support/flags.ts";
 import { TestLab } from "../support/lab.ts";
-import { debianCliDir } from "../support/programs.ts";
 
 const SHOP = `version: "3.9"
 x-limits: &limits
@@ -286,7 +286,7 @@ test("bad uploads get a clear error and change nothing", async () => {
 test("Debian's CLI, which the package ships, handles files without a version and the export", async (t) => {
   const { PATH } = process.env;
   t.after(() => Object.assign(process.env, { PATH }));
-  process.env.PATH = `${debianCliDir}:/usr/bin`;
+  process.env.PATH = `${bundledDir()}:/usr/bin`;
   await request("plain", "deploy", { file: "services:\n  app:\n    image: busybox\n    deploy: { replicas: 2 }" });
   await assertRoundTrip("plain");
   await request("shop", "deploy", shop);
