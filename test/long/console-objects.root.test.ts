@@ -402,7 +402,7 @@ test("the map names 60 services without scrolling sideways; their stack is remov
 test("a service from the form keeps its task when the CLI scales it, and a risky subnet gets a warning", async () => {
   await open("/services");
   await click("Create a service …");
-  await fill({ Name: "plain", Image: "skein/hello" });
+  await fill({ Name: "plain", Image: "skein/box", Arguments: "sleep\n1000" });
   await submit("Create");
   await page.getByText("1 of 1").waitFor();
   const task = await docker("service", "ps", "--quiet", "plain");
@@ -422,7 +422,7 @@ test("a service from the form keeps its task when the CLI scales it, and a risky
 });
 
 test("what skein deploy has made is in the events, and is not unused", async () => {
-  const app = { image: "skein/hello", volumes: ["./files:/files"], restart: "always" };
+  const app = { image: "skein/box", command: ["sleep", "1000"], volumes: ["./files:/files"], restart: "always" };
   await using project = await LabProject.create(lab, "proj", { "compose.yaml": { services: { app } }, "files/a": "" });
   await project.deploy("--yes");
   await open("/events?q=proj");
