@@ -20,6 +20,8 @@ const FAILING_PERIODS = 4;
 const MIN_ERRORS = 10;
 /** A rollout may take this long to reach the first requests. */
 const ROLLOUT_MS = 900_000;
+/** A release of other services, such as a database, is blamed only for errors that follow it this closely. */
+const SIDE_EFFECT_MS = 120_000;
 
 type Swarm = Pick<ControlApi, "named" | "tasks" | "internalSecrets">;
 type Period = RouteTraffic["periods"][number];
@@ -44,6 +46,7 @@ function failingPeriods(proxies: readonly RouteTraffic[]): Period[] | undefined 
 interface Change {
   readonly ageMs: number;
   readonly text: string;
+  readonly changesService: boolean;
   /** The kind of problem whose remedy undoes it. */
   readonly code: "site-errors" | "site-errors-release" | "site-errors-update";
 }
@@ -55,12 +58,14 @@ function latestChanges(swarm: Swarm, { spec, previousSpec, updateStatus }: Servi
   const release = releases.at(-1);
   if (release) {
     const code = defaultRollbackTarget(releases) && !release.restores ? "site-errors-release" : "site-errors";
-    changes.push({ ageMs: now - release.atMs, text: `release ${release.number}`, code });
+    const changesService = release.changed.includes(spec?.annotations?.name ?? "");
+    changes.push({ ageMs: now - release.atMs, text: `release ${release.number}`, changesService, code });
   }
   if (updateStatus?.startedAt) {
     const canGoBack = previousSpec && updateStatus.state < UpdateStatus_UpdateState.ROLLBACK_STARTED;
     const ageMs = now - 1000 * Number(updateStatus.startedAt.seconds);
-    changes.push({ ageMs, text: "its latest update", code: canGoBack ? "site-errors-update" : "site-errors" });
+    const code = canGoBack ? "site-errors-update" : "site-errors";
+    changes.push({ ageMs, text: "its latest update", changesService: true, code });
   }
   return changes;
 }
@@ -75,7 +80,9 @@ function onsetOf(proxies: readonly RouteTraffic[], periods: readonly Period[], c
   // If some requests succeed, only the periods show the beginning, and they do not reach far back.
   const isKnown = maxOf(starts) >= seenMs || periods.length < TRAFFIC_PERIODS;
   const lastGoodMs = Number.isFinite(workedAgoMs) ? Math.max(workedAgoMs, failingForMs) : failingForMs;
-  const cause = changes.find(({ ageMs }) => isKnown && ageMs >= failingForMs && ageMs <= lastGoodMs + ROLLOUT_MS);
+  const maxAgeMs = ({ changesService }: Change) =>
+    changesService ? lastGoodMs + ROLLOUT_MS : failingForMs + SIDE_EFFECT_MS;
+  const cause = changes.find((change) => isKnown && change.ageMs >= failingForMs && change.ageMs <= maxAgeMs(change));
   // A sample is dated by its end.
   return { lastedMs: failingForMs + SAMPLE_MS, cause };
 }

@@ -17,7 +17,10 @@ function site(labels: Record<string, string> = {}) {
   const service = create(ServiceSchema, {
     id: "s1",
     spec: {
-      annotations: { labels: { "com.docker.stack.namespace": "shop", "skein.https.80.domains": DOMAIN, ...labels } },
+      annotations: {
+        name: "shop_web",
+        labels: { "com.docker.stack.namespace": "shop", "skein.https.80.domains": DOMAIN, ...labels },
+      },
     },
   });
   const tasks = [
@@ -33,12 +36,12 @@ function site(labels: Record<string, string> = {}) {
   });
   return {
     tasks,
-    release() {
+    release(changed = "shop_web") {
       const record = {
         user: "",
         commit: "",
         lock: "",
-        changed: [],
+        changed: [changed],
         awaited: [],
         stopped: [],
         result: "ready" as const,
@@ -106,6 +109,22 @@ test("a release is not blamed for errors that began before it, or long after it"
   shop.release();
   await shop.serve(700, [9, 9], [1, 0]);
   assert.partialDeepStrictEqual(shop.findings(), [{ code: "site-errors" }]);
+});
+
+test("a release of another service is blamed only for errors that follow it at once", async () => {
+  for (const [changed, seconds, code] of [
+    ["shop_web", 600, "site-errors-release"],
+    ["shop_db", 600, "site-errors"],
+    ["shop_db", 30, "site-errors-release"],
+  ] as const) {
+    const shop = site();
+    shop.release();
+    await shop.serve(60, [5, 0]);
+    shop.release(changed);
+    await shop.serve(seconds);
+    await shop.serve(150, [5, 5]);
+    assert.partialDeepStrictEqual(shop.findings(), [{ code }]);
+  }
 });
 
 test("old errors do not return with a release that is newer than the reading of the proxies", async () => {
