@@ -21,7 +21,7 @@ export function useTasks(topic: `tasks:${string}` | `node:${string}` | ""): Task
   });
 }
 
-/** Tells nodes of one name apart: `reference` selects a node in a command, and `label` names it in a list. */
+/** Distinguishes nodes of one name: `reference` selects a node in a command, and `label` names it in a list. */
 export function useNodeNames() {
   const { rows } = useTopic(useIsManager() ? "nodes" : "");
   const byName = Map.groupBy(rows.values(), ({ name }) => name);

@@ -181,7 +181,7 @@ export async function signIn(name: string, password: string): Promise<void> {
   signedIn();
 }
 
-/** Clears every tab without waiting for the server. Each then begins anew, which first ends the session there. */
+/** Clears every tab without waiting for the server. Each then starts again, which first ends the session there. */
 export function signOut(): void {
   localStorage.setItem(SIGNING_OUT_KEY, "1");
   endSession();

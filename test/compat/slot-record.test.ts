@@ -1,4 +1,4 @@
-/** A stored slot whose task has exited for good during an update, and that update's service. */
+/** A stored slot whose task has exited permanently during an update, and that update's service. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";

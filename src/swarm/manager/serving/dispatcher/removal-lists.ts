@@ -1,5 +1,5 @@
 /**
- * The removed nodes that each session is told of: those of the store, and those that the node has stored and this store
+ * The removed nodes that each session receives: those of the store, and those that the node has stored and this store
  * lacks, as after a restore. Only a node that is listed again ends a removal before it expires.
  */
 import { create, equals } from "@bufbuild/protobuf";

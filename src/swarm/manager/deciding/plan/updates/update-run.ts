@@ -236,7 +236,7 @@ export class UpdateRun {
     return exits;
   }
 
-  /** Whether working slots have waited for the trial for long enough, or will, to tell the user. */
+  /** Whether working slots have waited for the trial for long enough, or will, to report it. */
   showsTrial(slots: readonly Slot[], world: OrchestratorInputs): boolean {
     const lacksNode = (slot: Slot) =>
       isOccupied(slot) && isRefused(slot.current) && slot.current.desiredState === TaskState.RUNNING;
