@@ -317,4 +317,9 @@ export const updates: Record<string, Scenario> = {
       { do: "drain", host: "w1" },
     ],
   },
+  "a deploy ends the restart delay after a task of another spec version": {
+    seed: 700065,
+    stack: { a: { replicas: 2, program: "never healthy", healthCheck: true, mount: "volume" }, c: {} },
+    steps: [{ do: "rebuild and deploy", service: "c" }, { do: "edit all and deploy" }],
+  },
 };

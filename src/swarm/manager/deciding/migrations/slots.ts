@@ -39,7 +39,9 @@ function inferredRecord(key: string, history: readonly Task[], world: Orchestrat
   if (last && !isDesiredRunning(last) && last.desiredState < TaskState.REMOVE) record.last = last;
   for (const [at, task] of history.entries()) {
     const before = history.slice(0, at).findLast((other) => !isDesiredRunning(other));
-    if (before?.nodeId && isRestartOf(before, task, world)) record.restarts[task.id] = before.nodeId;
+    if (!before?.nodeId || !isRestartOf(before, task, world)) continue;
+    record.restarts[task.id] = before.nodeId;
+    if (before.specVersion?.index !== task.specVersion?.index) record.otherVersions[task.id] = before;
   }
   return record;
 }

@@ -76,7 +76,7 @@ export class Actions {
     switch (step.do) {
       case "create":
         this.#write(task, (tx, service) => service && tx.create("task", task));
-        this.#record(task, taskCreated(task, step.exitedOn));
+        this.#record(task, taskCreated(task, step.exited));
         if (step.dueIn !== undefined) this.#record(task, turnChanged(step.dueIn, { wasDue: true }));
         break;
       case "add to history":

@@ -86,21 +86,21 @@ export const lastTaskForgotten =
   (record) =>
     record.last?.id === id ? { ...record, last: undefined } : record;
 
-/** `exitedOn` is the node of the task that this one restarts. */
+/** `exited` is the task that this one restarts. */
 export const taskCreated =
-  ({ id }: Task, exitedOn: string | undefined): SlotChange =>
+  ({ id, specVersion }: Task, exited: Task | undefined): SlotChange =>
   (record, view) => {
-    const waiting = Object.entries(record.restarts).filter(
-      ([taskId]) => view.get("task", taskId)?.desiredState === TaskState.READY,
-    );
-    return {
-      ...record,
-      last: undefined,
-      restarts: { ...Object.fromEntries(waiting), ...(exitedOn && { [id]: exitedOn }) },
-    };
+    const waiting = <T>(byTask: Record<string, T>) =>
+      Object.fromEntries(
+        Object.entries(byTask).filter(([taskId]) => view.get("task", taskId)?.desiredState === TaskState.READY),
+      );
+    const next = { ...record, restarts: waiting(record.restarts), otherVersions: waiting(record.otherVersions) };
+    if (exited?.nodeId) next.restarts[id] = exited.nodeId;
+    if (exited?.nodeId && exited.specVersion?.index !== specVersion?.index) next.otherVersions[id] = exited;
+    return { ...next, last: undefined };
   };
 
-export const slotEnded: SlotChange = (record) => ({ ...record, last: undefined, restarts: {}, turn: undefined });
+export const slotEnded: SlotChange = ({ serviceId, key, meta }) => ({ ...emptySlotRecord(serviceId, key), meta });
 
 export const isEmptySlotRecord = ({ last, restarts, turn }: SlotRecord): boolean =>
   !last && !turn && Object.keys(restarts).length === 0;

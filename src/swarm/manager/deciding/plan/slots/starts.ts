@@ -48,9 +48,17 @@ export function decideStart(task: Task, stopped: readonly Task[], world: Orchest
   }
   // The scheduler may yet choose the node on which a new process has started, and that node would start the task at once.
   if (mayBeKeptTooLate(task, world)) return { mayStart: false };
-  const exitedOn = slotRecordOf(task.serviceId, placeKey(task, world.service), world.view)?.restarts[task.id];
-  const delayMs = exitedOn && !isInvalid(world.node(exitedOn)) ? restartDelayMs(world.service) : 0;
-  return { mayStart: hasPassed(since + delayMs, world) };
+  return { mayStart: hasPassed(since + (awaitsRestartDelay(task, world) ? restartDelayMs(world.service) : 0), world) };
+}
+
+/** A deploy that outdates a predecessor of another version turns the restart into an update, which has no delay. */
+function awaitsRestartDelay(task: Task, world: OrchestratorInputs): boolean {
+  const record = slotRecordOf(task.serviceId, placeKey(task, world.service), world.view);
+  const exitedOn = record?.restarts[task.id];
+  const otherVersion = record?.otherVersions[task.id];
+  return (
+    exitedOn !== undefined && !isInvalid(world.node(exitedOn)) && !(otherVersion && isOutdated(otherVersion, world))
+  );
 }
 
 /**

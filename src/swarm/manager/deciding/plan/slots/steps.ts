@@ -40,10 +40,10 @@ const { READY, RUNNING } = TaskState;
 /** The steps that change the store. */
 export type StoreStep =
   /**
-   * `exitedOn` is the node of the task that this one restarts. `dueIn` is the update under way, if the task replaces an
+   * `exited` is the task that this one restarts. `dueIn` is the update under way, if the task replaces an
    * outdated one outside a turn.
    */
-  | { readonly do: "create"; readonly task: Task; readonly exitedOn?: string; readonly dueIn?: bigint }
+  | { readonly do: "create"; readonly task: Task; readonly exited?: Task; readonly dueIn?: bigint }
   | { readonly do: "start" | "begin move"; readonly task: Task }
   | { readonly do: "add to history"; readonly task: Task; readonly before: Task }
   | { readonly do: "cancel move"; readonly task: Task; readonly reason: string }
@@ -67,7 +67,7 @@ export function creation(task: Task, replaced: Task | undefined, world: Orchestr
   return {
     do: "create",
     task,
-    ...(isRestartOf(replaced, task, world) && { exitedOn: replaced.nodeId }),
+    ...(isRestartOf(replaced, task, world) && { exited: replaced }),
     ...(wasDue && { dueIn: update.id }),
   };
 }
