@@ -7,10 +7,10 @@ import { writeStderr } from "./output.ts";
 export const imageFailuresShape = struct({ failures: list(struct({ service: str, reason: str })) });
 
 /** Covers all services unless `stack` is given. They run without the copies, so a failure is only a warning. */
-export async function keepImagesOnTwoManagers(target: EngineAddress, stack = ""): Promise<void> {
+export async function keepImagesOnTwoNodes(target: EngineAddress, stack = ""): Promise<void> {
   const path = `/skein/v1/images/replicate?${new URLSearchParams({ stack })}`;
   const warn = (subject: string, reason: string) =>
-    writeStderr(`warning: failed to copy ${subject} to a second manager; a lost host may need a build: ${reason}\n`);
+    writeStderr(`warning: failed to copy ${subject} to a second node; a lost host may need a build: ${reason}\n`);
   try {
     const { failures } = imageFailuresShape(await call(target, { method: "POST", path, timeoutMs: 0 }), "");
     for (const { service, reason } of failures) warn(`the image of ${service}`, reason);

@@ -31,7 +31,7 @@ export function drainImageRoutes(api: SwarmApi): ApiRoute[] {
       return json({ failures });
     }),
 
-    // Leaves each image that only the swarm has on two managers. With `stack`, only that stack's images count.
+    // Leaves each image that only the swarm has on two nodes. With `stack`, only that stack's images count.
     swarmRoute("POST", "/skein/v1/images/replicate", async ({ query, signal }) => {
       const control = controlOf(api);
       const nodes = (api.moveNodes ?? moveNodesOf)(control);

@@ -8,7 +8,7 @@ import { loadStack, type RunningStack } from "../../base/stacks/running.ts";
 import type { CliHandler } from "../../base/stacks/endpoint.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import type { NamedVerdict } from "../../diagnostics/rows/types.ts";
-import { keepImagesOnTwoManagers } from "../image-replicas.ts";
+import { keepImagesOnTwoNodes } from "../image-replicas.ts";
 import { writeStderr, writeStdout } from "../output.ts";
 import { readVerdicts, type WaitFlags } from "../wait.ts";
 import { CommandLock, planAgain } from "../releases/command-lock.ts";
@@ -144,7 +144,7 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
       ),
     );
   const isReady = await lock.awaitRelease(flags, services, resumeWriters, checkPages);
-  await keepImagesOnTwoManagers(target, name);
+  await keepImagesOnTwoNodes(target, name);
   if (!isReady) return;
   await images.builds.removeUnusedTags(name);
   const publishing = plan.comparison.services.filter(

@@ -5,7 +5,7 @@ import { confirmChange } from "../confirm.ts";
 import { drainPreviewText } from "../drain-preview.ts";
 import { moveAllSlots, volumesOn } from "../drain-volumes.ts";
 import { print } from "../follow.ts";
-import { imageFailuresShape, keepImagesOnTwoManagers } from "../image-replicas.ts";
+import { imageFailuresShape, keepImagesOnTwoNodes } from "../image-replicas.ts";
 import { drainAndWait } from "../moves.ts";
 import { writeStderr, writeStdout } from "../output.ts";
 import { nameOfSlot, type VolumeMoveFlags } from "../volume-moves.ts";
@@ -233,7 +233,7 @@ async function applyRemoval(removal: Removal, flags: RemoveFlags): Promise<strin
   if (node) {
     await removeNode(removal, node, flags.timeout);
     forgetLogin(swarm.id, node.id);
-    await keepImagesOnTwoManagers(manager);
+    await keepImagesOnTwoNodes(manager);
   }
   const unfinished = [...failures, ...((await lost?.advice()) ?? [])];
   if (unfinished.length > 0) process.exitCode = 1;

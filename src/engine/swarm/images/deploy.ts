@@ -25,17 +25,9 @@ import { type ClockOffsets, managerTimes } from "./clocks.ts";
 import { hasCredentials } from "./credentials.ts";
 import { newestVariants, replacesTasks } from "./plan-pin.ts";
 import { currentRelease, type ImageRelease, latestRelease } from "./release.ts";
-import {
-  canTransfer,
-  eligibleNodes,
-  type ImageCopy,
-  lookUp,
-  type RegistryLookup,
-  surveyManagers,
-  surveyNodes,
-} from "./survey.ts";
+import { canTransfer, type ImageCopy, lookUp, type RegistryLookup, surveyManagers, surveyNodes } from "./survey.ts";
 import type { ImageHost } from "./types.ts";
-import { referenceOf } from "./uses.ts";
+import { eligibleNodes, referenceOf } from "./uses.ts";
 
 export interface Deployment {
   readonly control: ControlApi;
@@ -169,7 +161,7 @@ function record(context: Context, current: ImageRelease | undefined, release: Im
  * registry, so they must not be required to pull a digest.
  */
 async function isCopiedByHand({ control, host, name, spec }: Context): Promise<boolean> {
-  const workers = eligibleNodes(control, spec).filter(({ managerStatus }) => !managerStatus);
+  const workers = eligibleNodes(control.nodes(), spec.task).filter(({ managerStatus }) => !managerStatus);
   const { copies, lacking } = await surveyNodes(host, control, workers, name);
   return lacking.length === 0 && copies.length > 0 && !copies.some(({ fromRegistry }) => fromRegistry);
 }
@@ -219,7 +211,7 @@ function mayRunAlready({ control, offsets, service }: Context, copies: readonly 
  * service.
  */
 async function reliesOnTransfer({ control, host, name, service, spec, warnings, wasLookedUp }: Context) {
-  const eligible = eligibleNodes(control, spec);
+  const eligible = eligibleNodes(control.nodes(), spec.task);
   const unable = eligible.filter((node) => node.description && !canTransfer(node));
   if (unable.length === 0) return false;
   const isInUse = control

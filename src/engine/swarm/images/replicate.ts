@@ -4,36 +4,33 @@ import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../../base/errors.ts";
 import { containerOf } from "../../../swarm/specs/image-pin.ts";
 import { nameOf, nodeNameOf } from "../../../swarm/status/names.ts";
-import { originOf, unpullableImages } from "./uses.ts";
+import { keepersOf, originOf, unpullableImages } from "./uses.ts";
 
 const COPIES = 2;
 
-/**
- * Only managers take copies: a worker may fetch no image but its own tasks', and prunes it when they have left. `fetch`
- * does nothing on a node that has the image. Returns the services whose images have too few copies.
- */
+/** `fetch` does nothing on a node that has the image. Returns the services whose images have too few copies. */
 export async function replicateImages(
   services: readonly Service[],
   nodes: readonly Node[],
   fetch: (nodeId: string, task: Task) => Promise<void>,
 ): Promise<{ service: string; reason: string }[]> {
-  const managers = nodes
-    .filter(({ managerStatus, status }) => managerStatus && status?.state === NodeStatus_State.READY)
-    .sort((a, b) => a.id.localeCompare(b.id));
-  if (managers.length < COPIES) return [];
   const images = unpullableImages(services).filter(({ task }) => containerOf(task.spec)?.imagePin);
   const failures = new Map<string, string>();
   for (const [reference, users] of Map.groupBy(images, (image) => image.reference)) {
     const [{ task }] = users as [(typeof users)[number]];
     const origin = originOf(task, reference);
+    const keepers = [...new Set(users.flatMap((user) => keepersOf(user.task, nodes)))]
+      .filter(({ status }) => status?.state === NodeStatus_State.READY)
+      .sort((a, b) => +(b.id === origin) - +(a.id === origin));
+    if (keepers.length < COPIES) continue;
     let copies = 0;
     let reason = "";
-    for (const manager of managers.toSorted((a, b) => +(b.id === origin) - +(a.id === origin))) {
+    for (const keeper of keepers) {
       try {
-        await fetch(manager.id, task);
+        await fetch(keeper.id, task);
         if (++copies === COPIES) break;
       } catch (error) {
-        reason = `${nodeNameOf(manager)}: ${messageOf(error)}`;
+        reason = `${nodeNameOf(keeper)}: ${messageOf(error)}`;
       }
     }
     // The image of a rollback may have been pruned long ago.

@@ -3,12 +3,11 @@
  * registry.
  */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
-import { type ContainerSpec, NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../../base/errors.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
 import { hasFeature } from "../../../swarm/specs/features.ts";
-import { constraintsOf, meets } from "../../../swarm/manager/deciding/records/constraints.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
 import { decodeRegistryAuth } from "../task-io.ts";
 import type { ClockOffsets } from "./clocks.ts";
@@ -54,13 +53,6 @@ export const askNode = <Response>(
   call: EncodedCall<Response>,
   timeoutMs = TIMEOUT_MS,
 ) => queryNode(node, { ...call, control, clock, timeoutMs });
-
-export function eligibleNodes(control: ControlApi, { task }: ServiceSpec): Node[] {
-  const constraints = constraintsOf(task) ?? [];
-  return control
-    .nodes()
-    .filter((node) => node.spec?.availability === NodeSpec_Availability.ACTIVE && meets(node, constraints));
-}
 
 export interface TagSurvey {
   /** The most recently tagged copy comes first. */

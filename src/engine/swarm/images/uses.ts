@@ -1,7 +1,12 @@
 /** Which images services and tasks refer to, and which nodes may have them. Pure. */
 import { create } from "@bufbuild/protobuf";
 import { type Node, type Service, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import type { ContainerSpec, ServiceSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import {
+  type ContainerSpec,
+  NodeSpec_Availability,
+  type ServiceSpec,
+  type TaskSpec,
+} from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
 import { digestPattern, normalise, parseReference, repositoryOf } from "../../../base/image-reference.ts";
@@ -9,6 +14,7 @@ import type { ResourceUse } from "../../../base/stacks/uses.ts";
 import { nameOf } from "../../../swarm/status/names.ts";
 import { hasFeature } from "../../../swarm/specs/features.ts";
 import { containerOf, isImmutable } from "../../../swarm/specs/image-pin.ts";
+import { constraintsOf, meets } from "../../../swarm/manager/deciding/records/constraints.ts";
 import { isJob, isOnNode, isOver, stateOf } from "../../../swarm/manager/common/tasks.ts";
 import type { ImageUses } from "./types.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
@@ -111,20 +117,39 @@ export const unpullableImages = (services: readonly Service[]) =>
     }),
   );
 
+export function eligibleNodes(nodes: readonly Node[], spec: TaskSpec | undefined): Node[] {
+  const constraints = constraintsOf(spec) ?? [];
+  return nodes.filter((node) => node.spec?.availability === NodeSpec_Availability.ACTIVE && meets(node, constraints));
+}
+
 /**
- * Finds a task of the node that uses the image. A worker may fetch an image only if it has or will get such a task. A
- * manager also takes over the images of a node that is removed.
+ * The nodes that may keep a task's image without running it: the managers. A sole manager is joined by one worker, which
+ * must be allowed to run the task, because an image can contain secrets.
  */
+export function keepersOf({ spec }: Task, nodes: readonly Node[]): Node[] {
+  const byId = (a: Node, b: Node) => a.id.localeCompare(b.id);
+  const managers = nodes.filter(({ managerStatus }) => managerStatus).sort(byId);
+  if (managers.length > 1 || !containerOf(spec)?.imagePin) return managers;
+  const workers = eligibleNodes(nodes, spec).filter(
+    (node) =>
+      !node.managerStatus && node.status?.state === NodeStatus_State.READY && hasFeature(node, "image-transfer"),
+  );
+  return [...managers, ...workers.sort(byId).slice(0, 1)];
+}
+
+/** Finds a task that uses the image. A node may fetch an image only if it has or will get such a task, or is its keeper. */
 export function entitlingTask(
-  control: Pick<ControlApi, "tasks" | "incomingTasks" | "node" | "services">,
+  control: Pick<ControlApi, "tasks" | "incomingTasks" | "nodes" | "services">,
   nodeId: string,
   reference: string,
 ): Task | undefined {
   const usesIt = ({ spec }: Task) => referencesOf(spec).includes(reference);
   const assigned = control.tasks().find((task) => task.nodeId === nodeId && isOnNode(task) && usesIt(task));
   const own = assigned ?? control.incomingTasks(nodeId).find(usesIt);
-  if (own || !control.node(nodeId)?.managerStatus) return own;
-  const needed = unpullableImages(control.services()).find((image) => image.reference === reference);
+  if (own) return own;
+  const needed = unpullableImages(control.services()).find(
+    (image) => image.reference === reference && keepersOf(image.task, control.nodes()).some(({ id }) => id === nodeId),
+  );
   return needed && { ...needed.task, nodeId };
 }
 
