@@ -25,14 +25,20 @@ export interface RollbackFlags extends WaitFlags {
 
 const nodeList = list(struct({ ID: str, Description: struct({ Hostname: str }) }));
 
-function rollbackLines(plan: RollbackPlan<PlanView>, networks: RunningStack["networks"], swarm: NamedNodes): string[] {
+export function rollbackLines(
+  plan: RollbackPlan<PlanView>,
+  networks: RunningStack["networks"],
+  swarm: NamedNodes,
+): string[] {
   const { number } = plan.target;
   const jobs = plan.jobsSince.join(", ");
   return [
     ...plan.contents.map(({ kind, name }) => planRow("restore", `${kind} ${name}`)),
     ...plan.services.flatMap((service) => [
       ...servicePlanLines(service, false, { networks, swarm, started: [], completing: [] }),
-      ...service.warnings.map((warning) => planDetail(`warning: ${warning}`)),
+      ...[...new Set([...service.warnings, ...(service.writeWarnings ?? [])])].map((warning) =>
+        planDetail(`warning: ${warning}`),
+      ),
     ]),
     ...publishLines(plan.services),
     ...plan.cancelled.map((name) => planRow("cancel", `the pending run of ${name}, unless you --exclude it`)),
