@@ -2,6 +2,7 @@
 import { Command } from "commander";
 import { call, type EngineAddress, engineRequest } from "../base/engine-client.ts";
 import type { JobList, JobProgress } from "../swarm/manager/deciding/jobs/types.ts";
+import { withoutWaitingMark } from "../swarm/specs/start-order.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { follow, print, printJson } from "./follow.ts";
 import { table } from "./show/table.ts";
@@ -23,7 +24,10 @@ export function jobTable({ jobs }: JobList, now: number): string {
       active && last ? `${active.state} (before: ${last.state})` : (run?.state ?? "never run"),
       run ? ago(Math.max(0, (run.endedAt ?? now) - run.startedAt)) : "",
       suspended ? "suspended" : timeText(nextRunAt),
-      [run?.reason.split("\n")[0], skipped && `skipped ${timeText(skipped.at)}: ${skipped.reason}`]
+      [
+        withoutWaitingMark(run?.reason ?? "").split("\n")[0],
+        skipped && `skipped ${timeText(skipped.at)}: ${skipped.reason}`,
+      ]
         .filter(Boolean)
         .join("; "),
     ];
@@ -38,7 +42,7 @@ async function request(target: EngineAddress, job: string, action: "run" | "stop
 }
 
 const stateText = ({ name, number, state, reason }: JobProgress) =>
-  `${name}, run ${number}: ${state}${reason && ` (${reason})`}`;
+  `${name}, run ${number}: ${state}${reason && ` (${withoutWaitingMark(reason)})`}`;
 
 /** Waits for a run to end. Its progress goes to standard error, which leaves standard output to the job. */
 const awaitEnd = (target: EngineAddress, { serviceId, number }: JobProgress, output?: TaskOutput) =>

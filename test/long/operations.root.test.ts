@@ -148,7 +148,7 @@ test("from source code to a stack that is reconfigured, entered, drained and reb
   await lab.ok("m2", "build", "--quiet", "--tag", "shop/api", dir);
   await deploy();
   await eventually("the api waits", async () =>
-    /waiting for .*\(skein\.after\)/.test(await lab.ok("m2", "service", "ps", "--no-trunc", "shop_api")),
+    /waiting for (shop_|the rest of stack)/.test(await lab.ok("m2", "service", "ps", "--no-trunc", "shop_api")),
   );
   await eventually(
     "the stack runs",

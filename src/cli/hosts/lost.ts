@@ -5,7 +5,7 @@ import { listReleases } from "../../base/stacks/running.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { ago } from "../../base/time/duration.ts";
 import type { JobList, JobProgress } from "../../swarm/manager/deciding/jobs/types.ts";
-import { hasWaitingText } from "../../swarm/specs/start-order.ts";
+import { hasWaitingText, withoutWaitingMark } from "../../swarm/specs/start-order.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import { serviceControl } from "../compose/service-control.ts";
 import { startAndWait } from "../compose/transitions.ts";
@@ -173,10 +173,11 @@ export class LostHost {
           // The next poll repeats a request that fails.
           call(manager, { method: "POST", path: `${path}/stop` }).catch(() => {});
         }
-        return [["state", `${job}: ${state}${reason && ` (${reason})`}`]];
+        return [["state", `${job}: ${state}${reason && ` (${withoutWaitingMark(reason)})`}`]];
       },
     ).finally(() => output.finish());
-    if (ended.state !== "succeeded") throw invalid(`${job} has failed: ${obstacle ?? ended.reason}`);
+    if (ended.state !== "succeeded")
+      throw invalid(`${job} has failed: ${withoutWaitingMark(obstacle ?? ended.reason)}`);
   }
 
   async advice(): Promise<string[]> {

@@ -1,4 +1,5 @@
 /** Stateful slots as text, for `skein service ls` and `skein show service`. This file does no I/O. */
+import { withoutWaitingMark } from "../../swarm/specs/start-order.ts";
 import { shortId } from "../../base/id.ts";
 import { formatSize } from "../../base/size.ts";
 import { databaseText, otherCopyText, pinText, sourceText } from "../../swarm/volumes/slot-texts.ts";
@@ -32,7 +33,7 @@ export function slotsText(slots: readonly StatefulSlotView[]): string {
     ]),
   );
   const notes = slots.flatMap(({ name, task, volumes }) => [
-    ...(task?.message ? [`${name}: ${task.message}\n`] : []),
+    ...(task?.message ? [`${name}: ${withoutWaitingMark(task.message)}\n`] : []),
     ...volumes.flatMap(({ source, otherCopies }) =>
       otherCopies.map((copy) => `${name}: volume ${source}: ${otherCopyText(copy)}\n`),
     ),

@@ -1,5 +1,6 @@
 /** Renders the engine's views as text. All functions are pure; `now` is in milliseconds since the epoch. */
 
+import { withoutWaitingMark } from "../../swarm/specs/start-order.ts";
 import { count } from "../../base/text.ts";
 import { ago } from "../../base/time/duration.ts";
 import type { NamedGossip, PortView, ServiceView, ShownNetwork, StatusView } from "../../diagnostics/inspect/types.ts";
@@ -292,7 +293,7 @@ export function serviceText(service: ServiceView): string {
         task.node,
         task.state,
         task.announced ? "yes" : "no",
-        task.message,
+        withoutWaitingMark(task.message),
       ]),
     ),
     service.slots?.length ? `\ndata\n${indent(slotsText(service.slots))}` : "",

@@ -41,7 +41,7 @@ export function cycleThrough(
 
 export const waitingText = (what: string): string => `waiting for ${what} (${AFTER_LABEL})`;
 export const hasWaitingText = (text = ""): boolean => text.includes(`(${AFTER_LABEL})`);
-/** For users, who may have written `depends_on` instead of the label. */
+/** For users, who may have written `depends_on` instead of the label. The command of 0.7 needs the mark in `UpdateStatus`. */
 export const withoutWaitingMark = (text: string): string => text.replaceAll(` (${AFTER_LABEL})`, "");
 
 /** The first value of `Service.startHold`, until the orchestrator has checked the prerequisites. */

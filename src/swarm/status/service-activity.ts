@@ -18,6 +18,7 @@ import {
 } from "../manager/common/tasks.ts";
 import { deviceOf, isStateful, storageOf } from "../volumes/storage.ts";
 import { nameOf, nodeNameOf, stoppedText } from "./names.ts";
+import { withoutWaitingMark } from "../specs/start-order.ts";
 
 /** From the worst to the best. `blocked` waits for a node or its files, and `started` for its health check. */
 const phases = ["failed", "blocked", "waiting", "started", "running", "completed"] as const;
@@ -58,7 +59,10 @@ function slotActivity(service: Service, slot: readonly Task[], node: NodeLookup)
     // A task keeps the text of a stop that has ended until the scheduler's next pass.
     if (!service.stopped && error === stoppedText) return waiting;
     if (isRefused(last) || last.status?.held) return { phase: "blocked", reason: error };
-    return { phase: states.includes(TaskState.STARTING) ? "started" : "waiting", reason: error || last.waitReason };
+    return {
+      phase: states.includes(TaskState.STARTING) ? "started" : "waiting",
+      reason: withoutWaitingMark(error || last.waitReason),
+    };
   }
   // The orchestrator has yet to decide about a restart, or to fill the slot of a global service.
   if (isDesiredRunning(last) || (last.slot === 0n && !hasExitedByItself(last))) return waiting;

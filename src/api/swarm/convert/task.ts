@@ -14,6 +14,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
 import { bool, type Decoded, dict, int, list, optional, str, struct } from "../../../base/go-json.ts";
+import { withoutWaitingMark } from "../../../swarm/specs/start-order.ts";
 import { taskError } from "../../../swarm/status/service-status.ts";
 import { annotationsToJson, driver, driverToJson, driverToProto, metaToJson, uint64, versionToJson } from "./common.ts";
 import { containerSpec, containerSpecToJson, containerSpecToProto } from "./container.ts";
@@ -179,7 +180,7 @@ export function taskToJson(task: Task) {
       Timestamp: timeToJson(status?.timestamp),
       State: wordOf(TaskState, status?.state ?? TaskState.NEW),
       Message: nz(status?.message),
-      Err: nz(taskError(task)),
+      Err: nz(withoutWaitingMark(taskError(task))),
       ContainerStatus: ptr(container, (c) => ({ ContainerID: c.containerId, PID: c.pid, ExitCode: c.exitCode })),
       PortStatus: { Ports: nz(status?.portStatus?.ports.map(portToJson)) },
     },

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { equals, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ClusterSpecSchema, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { defaultClusterSpec, mergeSwarmSpec, swarmSpec } from "../../../../../src/api/swarm/convert/cluster.ts";
 import { nodeSpec, nodeSpecToProto } from "../../../../../src/api/swarm/convert/node.ts";
@@ -8,7 +9,9 @@ import { durationFromJson } from "../../../../../src/api/swarm/convert/render.ts
 import { timeToJson } from "../../../../../src/engine/time.ts";
 import { configSpec, secretSpec, secretSpecToProto } from "../../../../../src/api/swarm/convert/secret.ts";
 import { serviceSpec, serviceSpecToJson, serviceSpecToProto } from "../../../../../src/api/swarm/convert/service.ts";
+import { taskToJson } from "../../../../../src/api/swarm/convert/task.ts";
 import { SkeinError } from "../../../../../src/base/errors.ts";
+import { waitingText } from "../../../../../src/swarm/specs/start-order.ts";
 import { fullService, randomService } from "../specs.ts";
 
 const plain = (value: unknown): unknown => JSON.parse(JSON.stringify(value));
@@ -165,4 +168,9 @@ test("times and durations as Go writes them", () => {
   );
   assert.deepEqual(durationFromJson(1_500_000_000), { seconds: 1n, nanos: 500_000_000 });
   assert.deepEqual(durationFromJson(-1), { seconds: -0n, nanos: -1 });
+});
+
+test("a task's wait does not name the label skein.after, which a Compose file lacks", () => {
+  const task = create(TaskSchema, { status: { err: waitingText("shop_db, which is not healthy") } });
+  assert.equal(taskToJson(task).Status.Err, "waiting for shop_db, which is not healthy");
 });
