@@ -154,3 +154,14 @@ test("the last lines' commands bring back the others, after the host's removal",
   );
   assert.match((await attempt(LOST)).output, /has no node third/);
 });
+
+test("without a quorum, it refuses and names the way forward", async () => {
+  cable(lab, "second", false);
+  await eventually("the quorum is lost", async () => (await attempt("docker node ls")).code !== 0);
+  const { code, output } = await attempt("skein hosts remove second --lost --yes");
+  assert.match(output, /no host was changed, because the managers have no quorum.*--force-new-cluster/s);
+  assert.equal(code, 1);
+  cable(lab, "second", true);
+  const names = despiteErrors(() => shell("docker node ls -f role=manager --format '{{.Hostname}}'"));
+  assert.equal(await eventually("the quorum is back", names), "manager\nsecond");
+});

@@ -42,3 +42,10 @@ test("every example stack is run by a test", () => {
     assert.ok(readFileSync(join(root, "test", file), "utf8").includes(`${example}"`), `${file} lacks ${example}`);
   }
 });
+
+test("the guide's backup runs every hour, its CI installs a fixed version, and no socket is mounted read-only", () => {
+  assert.match(readPage("examples/pg-dump.yml"), /skein\.schedule: "\d+ \* \* \* \*"/);
+  assert.match(readPage("install.md"), /npm install -g .*#COMMIT$/m);
+  for (const example of readdirSync(join(root, "docs/examples")))
+    assert.doesNotMatch(readPage(`examples/${example}`), /\.sock:ro/, example);
+});
