@@ -362,6 +362,7 @@ function status(task: Task): TaskStatus {
  * is much faster. That matters because every task is resent after a leader change.
  */
 function sameTask(a: Task, b: Task): boolean {
+  if (a.desiredState !== b.desiredState) return false;
   const stableA = stable(a);
   const stableB = stable(b);
   if (Buffer.compare(toBinary(TaskSchema, stableA), toBinary(TaskSchema, stableB)) === 0) return true;

@@ -26,7 +26,7 @@ export function replaceAmbient(random: () => number, now: () => number): Disposa
     undo.defer(() => void Object.assign(object, { [key]: original }));
   };
   undo.defer(syncBuiltinESMExports);
-  replace(crypto, "randomBytes", (size: number) => Buffer.from(Array.from({ length: size }, () => random() * 256)));
+  replace(crypto, "randomBytes", (size: number) => Buffer.alloc(size).map(() => random() * 256));
   replace(Math, "random", random);
   replace(Date, "now", now);
   undo.use(withoutTimeSlices());

@@ -42,10 +42,9 @@ export const aReturnCancelsTheFailover: Invariant = (swarm, fail) =>
   swarm.onOverdue(
     (service) =>
       swarm.view.tasksOfService(service.id).flatMap((task) => {
-        if (!isUp(task) || task.jobIteration || !swarm.isAvailable(task.nodeId, 0) || hasOtherCause(swarm, task))
-          return [];
+        if (!isUp(task) || task.jobIteration || !swarm.isAvailable(task.nodeId, 0)) return [];
         const successor = swarm.neighboursOf(task).after.find((one) => isLive(one) && swarm.view.get("task", one.id));
-        return successor && isSameVersion(task, successor)
+        return successor && isSameVersion(task, successor) && !hasOtherCause(swarm, task)
           ? `${taskName(successor)} is kept beside ${taskName(task)}`
           : [];
       }),

@@ -65,7 +65,9 @@ export class Observer {
   readonly services = new Versions<Service>();
   /** The records of volume moves and backup jobs, under the ID "". */
   readonly volumeMoves = new Versions<readonly VolumeMove[]>();
-  readonly #byService = new Map<string, Map<string, Task>>();
+  /** A list is replaced, never changed, so that an invariant may keep it. */
+  readonly #byService = new Map<string, readonly Task[]>();
+  readonly #slots = new Map<string, string>();
   readonly #refusedUntil = new Map<string, number>();
   readonly #times = new Map<string, TaskTimes>();
   readonly #everySecond: (() => void)[] = [];
@@ -119,8 +121,10 @@ export class Observer {
       this.#refusedUntil.set(task.id, Infinity);
     else if (this.#refusedUntil.get(task.id) === Infinity) this.#refusedUntil.set(task.id, this.now);
     this.#times.set(task.id, times);
+    const history = this.historyOf(task.serviceId);
+    const old = this.tasks.get(task.id);
+    this.#byService.set(task.serviceId, old ? history.with(history.indexOf(old), task) : [...history, task]);
     this.tasks.set(task.id, task);
-    this.#byService.set(task.serviceId, (this.#byService.get(task.serviceId) ?? new Map()).set(task.id, task));
   }
 
   timesOf({ id }: Task): Readonly<TaskTimes> {
@@ -229,7 +233,9 @@ export class Observer {
   ): void {
     let since = new Map<string, number>();
     this.#everySecond.push(() => {
-      since = new Map((applies() ? find() : []).map((found) => [found, since.get(found) ?? this.now]));
+      const all = applies() ? find() : [];
+      if (all.length === 0 && since.size === 0) return;
+      since = new Map(all.map((found) => [found, since.get(found) ?? this.now]));
       for (const [found, at] of since) if (this.now - at >= ms) report(`for ${ms / 1000} s: ${found}`);
     });
   }
@@ -281,7 +287,10 @@ export class Observer {
 
   /** It survives the removal of the service, as its volumes do. */
   slotOf(task: Task): string {
-    return `${task.serviceAnnotations?.name}.${isGlobal(this.intentOf(task).definition) ? task.nodeId : task.slot}`;
+    return this.#slots.getOrInsertComputed(task.id, () => {
+      const { name, labels } = task.serviceAnnotations ?? {};
+      return `${name}.${isGlobal(this.operator.intentOf(labels).definition) ? task.nodeId : task.slot}`;
+    });
   }
 
   /** The tasks that came before and after this one in its slot. */
@@ -304,8 +313,8 @@ export class Observer {
   }
 
   /** All tasks that the service has had, oldest first. */
-  historyOf(serviceId: string): Task[] {
-    return [...(this.#byService.get(serviceId)?.values() ?? [])];
+  historyOf(serviceId: string): readonly Task[] {
+    return this.#byService.get(serviceId) ?? [];
   }
 
   /** All tasks that each slot has had, oldest first. */

@@ -24,9 +24,9 @@ export class Versions<T> {
 
   /** When the latest period began in which `holds` was true; infinite if there was none. */
   lastBecame(id: string, holds: (value: T | undefined) => boolean): number {
-    return (
-      this.#of(id).findLast(({ value }, at, all) => holds(value) && (at === 0 || !holds(all[at - 1]?.value)))?.at ??
-      Infinity
-    );
+    const all = this.#of(id);
+    let first = all.findLastIndex(({ value }) => holds(value));
+    while (first > 0 && holds(all[first - 1]?.value)) first--;
+    return all[first]?.at ?? Infinity;
   }
 }
