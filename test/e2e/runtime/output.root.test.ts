@@ -5,6 +5,7 @@ import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { before, test } from "node:test";
 import { isAlive, signal, terminate } from "../../../src/base/process/process.ts";
+import { inside } from "../../../src/lab/host.ts";
 import { runCommand } from "../../../src/lab/process.ts";
 import { type EngineHost, skipControl } from "../../support/engine.ts";
 import { ensureDaemon } from "../../support/faults.ts";
@@ -165,10 +166,12 @@ for (const how of ["SIGTERM", "SIGKILL", "SIGSTOP"] as const) {
     else assert.ok(await terminate(daemon, how, HANG_TIMEOUT_MS));
     try {
       writeFileSync(join(host.scratch, how), "");
-      await eventually(
-        "both have written everything",
-        () => existsSync(join(host.scratch, `${how}-stays`)) && !existsSync(`/proc/${pid}`),
+      await eventually("both have written everything", () =>
+        ["stays", "exits"].every((name) => existsSync(join(host.scratch, `${how}-${name}`))),
       );
+      // The pid is one of the host's PID namespace.
+      const isGone = inside(host.state, ["test", "!", "-e", `/proc/${pid}`]);
+      await eventually("one has exited", async () => (await runCommand(isGone)).code === 0);
       if (how !== "SIGSTOP")
         await eventually("the shim has closed the pipe", async () => !(await holders()).includes("\n"));
     } finally {
