@@ -114,6 +114,11 @@ export class BulkSyncer {
     return this.push(peer, [], digests);
   }
 
+  /** Whether the peer has sent a sync with Skein's extensions. */
+  isSkein(peer: string): boolean {
+    return this.#comparing.has(peer);
+  }
+
   /** Notes that a request of the peer, or the response to it, is under way. */
   noteWaiting(peer: string): void {
     if (this.#deps.isKnown(peer)) this.#waitsUntil.set(peer, this.#deps.clock.steady() + IN_FLIGHT_MS);

@@ -138,11 +138,13 @@ export class SyncPlan {
     }
   }
 
-  /** Docker nodes drop our first entries if they have not yet learned of our join, so send the entries again. */
+  /**
+   * Docker nodes drop our first entries if they have not yet learned of our join, so send the entries again. Skein
+   * nodes buffer them.
+   */
   #settle(networkId: string, own: OwnNetwork): void {
     if (!own.early || this.#own.get(networkId) !== own) return;
-    for (const peer of sample(this.#peers.others(networkId), this.#random, SETTLE_PEERS)) {
-      this.#bulk.sync(peer, [networkId], true);
-    }
+    const others = this.#peers.others(networkId).filter((peer) => !this.#bulk.isSkein(peer));
+    for (const peer of sample(others, this.#random, SETTLE_PEERS)) this.#bulk.sync(peer, [networkId], true);
   }
 }
