@@ -423,6 +423,8 @@ export interface ControlApi {
 
   tasks(): Task[];
   task(id: string): Task | undefined;
+  /** Those of the tasks whose successor in a failover has been told to start. */
+  failedOver(tasks: readonly Task[]): Task[];
   removeTask(id: string): RemoveResult;
   /** Starts the moves that `previewRebalance` returns. */
   rebalance(): Promise<void>;

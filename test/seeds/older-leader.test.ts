@@ -39,6 +39,24 @@ const cases: Record<string, Pick<Scenario, "stack" | "steps"> & { result: RegExp
     result: /update completed/,
   },
   "a failing update": { stack: { a: web }, steps: [failing], result: /rollback completed/ },
+  "a start-first release that pauses": {
+    stack: { a: { ...web, startFirst: true, restart: "none" } },
+    steps: [release({ program: "crashes while starting" })],
+    result: /update paused/,
+  },
+  "a start-first rollback in the middle of an update": {
+    stack: { a: { ...web, startFirst: true } },
+    steps: [
+      { ...release(), wait: 6 },
+      { do: "rollback", service: "a" },
+    ],
+    result: /rollback completed/,
+  },
+  "a failover": {
+    stack: { a: { ...web, replicas: 6 } },
+    steps: [{ fault: "partition", host: "w1", seconds: 60 }],
+    result: /task app_a\S+ v\d+ on w1: RUNNING, desired SHUTDOWN/,
+  },
   "an update that waits": {
     stack: { a: web, b: { ...web, after: true } },
     steps: [{ do: "edit all and deploy" }],

@@ -8,19 +8,14 @@ import { isLost } from "../../swarm/manager/common/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 
 /**
- * Shows the task's desired state as shutdown once its replacement is starting. Reverse proxies that read the task list
+ * Shows a task's desired state as shutdown once its replacement is starting. Reverse proxies that read the task list
  * would otherwise keep sending requests to it.
  */
-export function asListed(task: Task, control: Pick<ControlApi, "node">, failedOver: ReadonlySet<string>): Task {
-  const isWithdrawn =
-    failedOver.has(task.id) && task.desiredState === TaskState.RUNNING && isLost(control.node(task.nodeId));
-  return isWithdrawn ? { ...task, desiredState: TaskState.SHUTDOWN } : task;
-}
-
-/** The IDs of the tasks whose successor in a failover has been started. */
-export const failedOverAmong = (tasks: readonly Task[]): Set<string> =>
-  new Set(
-    tasks
-      .filter(({ failoverOf, desiredState }) => failoverOf !== "" && desiredState === TaskState.RUNNING)
-      .map(({ failoverOf }) => failoverOf),
+export function asListed(tasks: Task[], control: Pick<ControlApi, "node" | "failedOver">): Task[] {
+  const cutOff = tasks.filter(
+    ({ desiredState, nodeId }) => desiredState === TaskState.RUNNING && nodeId !== "" && isLost(control.node(nodeId)),
   );
+  if (cutOff.length === 0) return tasks;
+  const failedOver = new Set(control.failedOver(cutOff));
+  return tasks.map((task) => (failedOver.has(task) ? { ...task, desiredState: TaskState.SHUTDOWN } : task));
+}

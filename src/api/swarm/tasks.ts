@@ -2,12 +2,11 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Filters } from "../../engine/types.ts";
-import { isLost } from "../../swarm/manager/common/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { taskToJson } from "./convert/task.ts";
-import { asListed, failedOverAmong } from "./failed-over.ts";
+import { asListed } from "./failed-over.ts";
 import { acceptFilters, byEnum, byLabels, byPrefix, values } from "./filters.ts";
 import { logsReply } from "./logs.ts";
 import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute } from "./lookup.ts";
@@ -23,9 +22,7 @@ export function listTasks(control: ControlApi, filters: Filters): Task[] {
   const nodes = new Set(values(filters, "node").map((ref) => findNode(control, ref).id));
   // Network attachment tasks (standalone containers on overlay networks) are only listed on request.
   const runtimes = values(filters, "runtime").length > 0 ? values(filters, "runtime") : ["container"];
-  const stored = control.tasks();
-  const failedOver = failedOverAmong(stored);
-  const tasks = failedOver.size === 0 ? stored : stored.map((task) => asListed(task, control, failedOver));
+  const tasks = asListed(control.tasks(), control);
   const ofServices = services.size === 0 ? tasks : tasks.filter(({ serviceId }) => services.has(serviceId));
   const candidates = values(filters, "_up-to-date").length > 0 ? upToDateTasks(ofServices, control) : ofServices;
   return candidates.filter(
@@ -42,7 +39,7 @@ export function listTasks(control: ControlApi, filters: Filters): Task[] {
 
 function inspectTask(control: ControlApi, ref: string): Task {
   const task = findTask(control, ref);
-  return isLost(control.node(task.nodeId)) ? asListed(task, control, failedOverAmong(control.tasks())) : task;
+  return asListed([task], control)[0] ?? task;
 }
 
 export function taskRoutes(api: SwarmApi): ApiRoute[] {

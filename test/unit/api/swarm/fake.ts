@@ -242,6 +242,7 @@ export class FakeSwarm {
     removeService: async (id) => void this.services.delete(id),
     tasks: () => [...this.tasks.values()],
     task: (id) => this.tasks.get(id),
+    failedOver: () => [],
     runJob: () => Promise.reject(new Error("not a job")),
     stopService: async () => {},
     startService: async () => {},

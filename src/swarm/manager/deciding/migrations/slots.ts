@@ -4,8 +4,16 @@
  * While a leader of 0.7 can take over, each term begins with that inference and keeps the records in its memory. The
  * tasks keep all that such a leader reads, so it can continue any replacement. The migration then stores the records.
  */
-import type { Task, Service, SlotRecord } from "#proto/docker/swarmkit/objects_pb.js";
-import { isDesiredRunning, createdAt, stateOf, byAge, isJob } from "../../common/tasks.ts";
+import { create } from "@bufbuild/protobuf";
+import {
+  type Replacement,
+  Replacement_Cause,
+  ReplacementSchema,
+  type Service,
+  type SlotRecord,
+  type Task,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import { isDesiredRunning, createdAt, stateOf, byAge, hasBegunMove, isJob, isOver } from "../../common/tasks.ts";
 import { isOfVersion } from "../plan/tasks/task.ts";
 import { timestampMs } from "../../common/defaults.ts";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -33,8 +41,25 @@ function begunTask(history: readonly Task[], service: Service): Task | undefined
   return (task.displaces ?? history.length > 1) || stateOf(task) >= TaskState.ASSIGNED ? task : undefined;
 }
 
+/** The newest task is the successor of an older one that should still run, also if it has exited. */
+function inferredReplacement(history: readonly Task[]): Replacement | undefined {
+  const desired = history.filter(isDesiredRunning);
+  const successor = desired.length > 1 ? desired.at(-1) : lastHolder(history);
+  const older = desired.filter((task) => task !== successor);
+  const current =
+    older.find(hasBegunMove) ??
+    older.find((task) => stateOf(task) === TaskState.RUNNING) ??
+    older.find((task) => !isOver(task)) ??
+    older[0];
+  if (!current || !successor) return undefined;
+  const { UPDATE, MOVE, FAILOVER } = Replacement_Cause;
+  const cause = successor.failoverOf === current.id ? FAILOVER : hasBegunMove(current) ? MOVE : UPDATE;
+  return create(ReplacementSchema, { currentId: current.id, successorId: successor.id, cause });
+}
+
 function inferredRecord(key: string, history: readonly Task[], world: OrchestratorInputs): SlotRecord {
   const record = emptySlotRecord(world.service.id, key);
+  if (!isJob(world.service)) record.replacement = inferredReplacement(history);
   const last = lastHolder(history);
   if (last && !isDesiredRunning(last) && last.desiredState < TaskState.REMOVE) record.last = last;
   for (const [at, task] of history.entries()) {

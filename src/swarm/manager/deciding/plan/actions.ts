@@ -12,13 +12,22 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { relabelled } from "../../../policy/specs.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { isToMove, slotOf } from "../../common/tasks.ts";
+import type { TaskStop } from "./slots/slot.ts";
 import type { StoreStep } from "./slots/steps.ts";
 import { desiredStateAfter, endIfUnassigned } from "./slots/stops.ts";
 import { datedBefore, hasOutdatedPolicy } from "./tasks/task.ts";
 import type { ServiceEdit } from "../records/update-status.ts";
 import { waitText } from "./slots/wait-texts.ts";
 import { storedRollout } from "../records/rollout.ts";
-import { type SlotChange, taskCreated, changeSlot, slotEnded, taskStopped, placeKey } from "../records/slot.ts";
+import {
+  type SlotChange,
+  taskCreated,
+  changeSlot,
+  slotEnded,
+  taskStopped,
+  placeKey,
+  replacementEnded,
+} from "../records/slot.ts";
 import { turnChanged } from "../records/turn.ts";
 
 /** Once a transaction has this many writes, the remaining slots are left for the next transaction. */
@@ -76,7 +85,7 @@ export class Actions {
     switch (step.do) {
       case "create":
         this.#write(task, (tx, service) => service && tx.create("task", task));
-        this.#record(task, taskCreated(task, step.exited));
+        this.#record(task, taskCreated(task, step.exited, step.replacement));
         if (step.dueIn !== undefined) this.#record(task, turnChanged(step.dueIn, { wasDue: true }));
         break;
       case "add to history":
@@ -92,7 +101,7 @@ export class Actions {
         if (step.isFinal) this.#edit(task, (stored) => ({ ...stored, noRetry: true }));
         if (step.note) this.#edit(task, (stored) => ({ ...stored, evictionReason: step.note ?? "" }));
         if (step.reason === "run ended") this.#write(task, (tx) => endIfUnassigned(tx, task.id, wall));
-        if (!step.isHandover) this.#recordStop(task, desiredStateAfter(step) === TaskState.REMOVE);
+        this.#recordStop(step);
         break;
       case "begin move": {
         const move = task.move && isToMove(task) ? task.move : create(TaskMoveSchema);
@@ -178,8 +187,11 @@ export class Actions {
   }
 
   /** A removed slot's stops recur in each plan until its tasks are deleted, and then change nothing. */
-  #recordStop(task: Task, isRemoved: boolean): void {
-    if (task.desiredState < TaskState.REMOVE) this.#record(task, taskStopped(task, isRemoved));
+  #recordStop(stop: TaskStop): void {
+    const { task } = stop;
+    if (task.desiredState >= TaskState.REMOVE) return;
+    if (!stop.isFinal) this.#record(task, replacementEnded(task));
+    if (!stop.isHandover) this.#record(task, taskStopped(task, desiredStateAfter(stop) === TaskState.REMOVE));
   }
 
   #keyOf(task: Task): string {

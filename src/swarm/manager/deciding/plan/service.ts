@@ -19,7 +19,7 @@ import { isOnTrial } from "../records/rollout.ts";
 import { observeTrial } from "./rollouts/trial.ts";
 import type { SlotStep } from "./slots/steps.ts";
 import { nameOf } from "../../../status/names.ts";
-import { recordUpkeep } from "./slots/upkeep.ts";
+import { reconcileRecords } from "./slots/reconcile.ts";
 import { turnChanged } from "../records/turn.ts";
 
 export interface ServicePlan {
@@ -47,7 +47,7 @@ export function planService(world: OrchestratorInputs, images?: FetchInputs): Se
     return { actions, followsProgress: true };
   }
 
-  for (const [key, change] of recordUpkeep(world)) actions.changeRecord(key, change);
+  for (const [key, change] of reconcileRecords(world)) actions.changeRecord(key, change);
   const { steps, fetching } = isJob(service)
     ? { steps: jobSteps(world) }
     : stepsAfterFetching(slots, run, images, world);

@@ -4,24 +4,33 @@
  * A task is *finished* once it is neither desired to run nor on a node. It is then only for display, because the record
  * has what the slot still needs of it:
  *
- *     event                                     `last`       `restarts`
- *     a task is stopped                         that task
- *       for its successor, or as a successor    unchanged
- *       with its slot                           none
- *     that task reports its end                 that report
- *     that task is deleted as orphaned          none
- *     a task is created                         none         gains it, if it restarts a task that has exited
+ *     event                                `replacement`    `last`       `restarts`
+ *     a task is created                    none             none         gains it, if it restarts one that has exited
+ *       beside the current one             both, and why
+ *     a task is stopped                    none             that task
+ *       for its successor, or as one                        unchanged
+ *       as a successor that is not retried unchanged        that task
+ *       with its slot                                       none
+ *     that task reports its end                             that report
+ *     that task is deleted as orphaned                      none
  *
  * `turn.ts` has the record's part in an update.
  */
 import { create, equals } from "@bufbuild/protobuf";
-import { type Service, type SlotRecord, SlotRecordSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type Replacement,
+  Replacement_Cause,
+  type Service,
+  type SlotRecord,
+  SlotRecordSchema,
+  type Task,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { isStateful } from "../../../volumes/storage.ts";
-import { byAge, isDesiredRunning, isGlobal, isOnNode, isOver } from "../../common/tasks.ts";
+import { byAge, isDesiredRunning, isGlobal, isOnNode, isOver, slotOf } from "../../common/tasks.ts";
 
 /** Identifies a slot within its service. Unlike `slotOf`, it also suits a job, whose slots count from 0. */
 export const placeKey = ({ slot, nodeId }: Pick<Task, "slot" | "nodeId">, service: Service): string =>
@@ -32,6 +41,17 @@ export const emptySlotRecord = (serviceId: string, key: string): SlotRecord =>
 
 export const slotRecordOf = (serviceId: string, key: string, view: Reader): SlotRecord | undefined =>
   view.get("slot", `${serviceId}.${key}`);
+
+/** The replacement that began in the task's slot while it was the current task. */
+export function replacementOf(task: Task, view: Reader): Replacement | undefined {
+  const replacement = slotRecordOf(task.serviceId, slotOf(task), view)?.replacement;
+  return replacement?.currentId === task.id ? replacement : undefined;
+}
+
+export function hasFailedOver(task: Task, view: Reader): boolean {
+  const { cause, successorId = "" } = replacementOf(task, view) ?? {};
+  return cause === Replacement_Cause.FAILOVER && view.get("task", successorId)?.desiredState === TaskState.RUNNING;
+}
 
 export const isFinishedTask = (task: Task): boolean => !isDesiredRunning(task) && !isOnNode(task);
 
@@ -76,6 +96,14 @@ export const taskStopped =
     return holdsSlot(task) ? { ...record, last: isRemoved ? undefined : task } : record;
   };
 
+/** Stopping either of its tasks ends a replacement. */
+export const replacementEnded =
+  ({ id }: Task): SlotChange =>
+  (record) =>
+    [record.replacement?.currentId, record.replacement?.successorId].includes(id)
+      ? { ...record, replacement: undefined }
+      : record;
+
 export const lastTaskEnded =
   (task: Task): SlotChange =>
   (record) =>
@@ -88,7 +116,7 @@ export const lastTaskForgotten =
 
 /** `exited` is the task that this one restarts. */
 export const taskCreated =
-  ({ id, specVersion }: Task, exited: Task | undefined): SlotChange =>
+  ({ id, specVersion }: Task, exited: Task | undefined, replacement?: Replacement): SlotChange =>
   (record, view) => {
     const waiting = <T>(byTask: Record<string, T>) =>
       Object.fromEntries(
@@ -97,13 +125,13 @@ export const taskCreated =
     const next = { ...record, restarts: waiting(record.restarts), otherVersions: waiting(record.otherVersions) };
     if (exited?.nodeId) next.restarts[id] = exited.nodeId;
     if (exited?.nodeId && exited.specVersion?.index !== specVersion?.index) next.otherVersions[id] = exited;
-    return { ...next, last: undefined };
+    return { ...next, last: undefined, replacement };
   };
 
 export const slotEnded: SlotChange = ({ serviceId, key, meta }) => ({ ...emptySlotRecord(serviceId, key), meta });
 
-export const isEmptySlotRecord = ({ last, restarts, turn }: SlotRecord): boolean =>
-  !last && !turn && Object.keys(restarts).length === 0;
+export const isEmptySlotRecord = ({ last, restarts, turn, replacement }: SlotRecord): boolean =>
+  !last && !turn && !replacement && Object.keys(restarts).length === 0;
 
 /** Applies the changes in one write, or in none if they cancel each other out. */
 export function changeSlot(tx: Transaction, serviceId: string, key: string, changes: readonly SlotChange[]): void {

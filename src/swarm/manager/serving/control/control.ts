@@ -56,6 +56,8 @@ import type { LogBroker } from "../logs/log-broker.ts";
 import { nextRollout, rolloutAfterDeploy } from "../../deciding/records/rollout.ts";
 import { rollbackTargetAfter, rolledBack } from "../../deciding/plan/rollouts/rollback-target.ts";
 import { readSlots } from "../../deciding/plan/slots/scaling.ts";
+import { withSlotRecords } from "../../deciding/migrations/slots.ts";
+import { hasFailedOver } from "../../deciding/records/slot.ts";
 import { isUpdatePaused } from "../../deciding/records/update-status.ts";
 import { endTask } from "../../deciding/plan/slots/stops.ts";
 import {
@@ -242,6 +244,10 @@ export function createControl(options: ControlOptions): ControlApi {
 
     tasks: () => store.view.all("task"),
     task: (id) => store.view.get("task", id),
+    failedOver(tasks) {
+      const view = withSlotRecords(store.view, options.clock.now());
+      return tasks.filter((task) => hasFailedOver(task, view));
+    },
     removeTask: (id) =>
       store.updateForUser((tx) => {
         if (!tx.get("task", id)) throw rpcError("NotFound", `task ${id} not found`);

@@ -1,8 +1,8 @@
 /**
- * Reads the state of a slot (see `slot.ts`): which task is current, which one is replacing it
- * and why, and what they wait for. This module is pure.
+ * Reads the state of a slot (see `slot.ts`) from its record and its tasks' reports: whether its replacement still has
+ * its cause, and what its tasks wait for. This module is pure.
  */
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Replacement, Replacement_Cause, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf, byAge } from "../../../common/tasks.ts";
 import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
@@ -11,45 +11,80 @@ import { isFailingOver, isInReturnWindow } from "../moves/failover.ts";
 import { neverRestarts, hasExitedByItself, shouldRestart } from "../../records/restarts.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { reasonToCancelMove } from "../moves/move-cancellation.ts";
-import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskStop, TaskWait, VacantSlot } from "./slot.ts";
+import type { OccupiedSlot, Slot, SlotHistory, TaskStop, TaskWait, VacantSlot } from "./slot.ts";
 import { decideStart } from "./starts.ts";
-import { nodeReturnedStop, type OwnStop, ownStop, surplusStops } from "./stops.ts";
+import { type OwnStop, ownStop, surplusStop } from "./stops.ts";
 import { isOfVersion } from "../tasks/task.ts";
-import { lastHolder } from "../../records/slot.ts";
+import { lastHolder, replacementOf } from "../../records/slot.ts";
 import { isRollingBack, isUpdatePaused } from "../../records/update-status.ts";
 import { isOneOff } from "../../../../specs/one-off.ts";
+
+const { MOVE, FAILOVER } = Replacement_Cause;
 
 /** `stopOf` decides whether a task that should be running has to stop. Evictions and previews supply their own. */
 export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf = ownStop): Slot {
   const live: Task[] = [];
   const stops: OwnStop[] = [];
-  /** Set if the newest task must stop. Older tasks need no replacement, because they already have one. */
-  let ended: OwnStop | undefined;
-  for (const task of history.tasks) {
-    if (!isDesiredRunning(task)) continue;
-    ended = stopOf(task, world);
-    if (ended?.reason === "failover" && live.length === 0 && isInReturnWindow(task, world)) ended = undefined;
-    if (ended) stops.push(ended);
-    else live.push(task);
+  for (const task of history.tasks.filter(isDesiredRunning)) {
+    const stop = stopOf(task, world);
+    if (!stop || (stop.reason === "failover" && live.length === 0 && isInReturnWindow(task, world))) live.push(task);
+    else stops.push(stop);
   }
-  const current = live.find(hasBegunMove) ?? live.find((task) => stateOf(task) === TaskState.RUNNING) ?? live[0];
-  const found = { history, live, stops, ended };
-  if (!current) return readVacant(found, world);
-  const slot = readFailover(current, found, world) ?? readOccupied(current, found, world);
+  const roles = rolesAmong(live, world);
+  if (!roles) return readVacant(history, stops, world);
+
+  const { current, candidate, replacement } = roles;
+  const ended = stops.find(({ task }) => task.id === replacement?.successorId);
+  const restart = ended && isReplaced(ended, world) ? ended : undefined;
+  const wasFailover = replacement?.cause === FAILOVER;
+  // Once its successor runs, a failover is completed even if the node has returned.
+  const failsOver = candidate
+    ? wasFailover && (isFailingOver(current, world) || isUp(candidate, world))
+    : isFailingOver(current, world);
+  const state = failsOver
+    ? readFailover({ current, candidate, restart }, world)
+    : readPaced(wasFailover ? { current } : { current, candidate, restart }, history, world);
+
+  const cancellation =
+    wasFailover && !failsOver ? "node returned" : replacement?.cause === MOVE ? "move cancelled" : undefined;
+  const surplus = live.filter((task) => task !== current && task !== state.successor);
   const marked = (stop: TaskStop): TaskStop =>
     byAge(current, stop.task) < 0 ? { ...stop, isCancelled: true, isFinal: hasExitedForGood(stop.task) } : stop;
-  return { ...slot, stops: slot.stops.map(marked) };
+  const all = [...stops, ...surplus.map((task) => surplusStop(task, task === candidate ? cancellation : undefined))];
+  const slot = { ...history, ...state, current, stops: all.map(marked) };
+  return { ...slot, ...readWaits(slot, world) };
 }
 
-interface ClassifiedTasks {
-  readonly history: SlotHistory;
-  /** The tasks that should run and can continue, oldest first. */
-  readonly live: readonly Task[];
-  readonly stops: readonly OwnStop[];
-  readonly ended: OwnStop | undefined;
+interface Roles {
+  readonly current: Task;
+  /** The successor, if its cause still applies. */
+  readonly candidate?: Task | undefined;
+  readonly replacement?: Replacement | undefined;
+  /** The stop of a successor that has ended, and whose restart policy allows another. */
+  readonly restart?: OwnStop | undefined;
 }
 
-function readVacant({ history, stops, ended }: ClassifiedTasks, world: OrchestratorInputs): VacantSlot {
+type ReplacementState = Pick<OccupiedSlot, "phase" | "cause" | "successor" | "retry" | "update" | "cancelledMove">;
+
+const isRunning = (task: Task): boolean => stateOf(task) === TaskState.RUNNING;
+
+/**
+ * Finds the record's tasks among those that can continue. Any other is surplus, as when a request and a plan have both
+ * replaced the same task.
+ */
+function rolesAmong(live: readonly Task[], world: OrchestratorInputs): Roles | undefined {
+  const current = live.find((task) => replacementOf(task, world.view)) ?? live.find(isRunning) ?? live[0];
+  if (!current) return undefined;
+  const replacement = replacementOf(current, world.view);
+  const candidate = live.find(({ id }) => id === replacement?.successorId);
+  if (!candidate || isRunning(current) || !isRunning(candidate)) return { current, candidate, replacement };
+  // A successor that runs first serves the slot. After a rollback, the task that it has overtaken takes over again.
+  return { current: candidate, candidate: isWithdrawn(candidate, current, world) ? current : undefined };
+}
+
+function readVacant(history: SlotHistory, stops: readonly OwnStop[], world: OrchestratorInputs): VacantSlot {
+  // Only the newest task needs a replacement, because an older one has had it.
+  const ended = stops.at(-1);
   const empty: VacantSlot = { ...history, phase: "empty", update: "none", stops };
   if (ended?.reason === "removed") return empty;
   if (ended && isReplaced(ended, world)) {
@@ -58,14 +93,7 @@ function readVacant({ history, stops, ended }: ClassifiedTasks, world: Orchestra
     // Replacing an ended task is normally not a step of the rolling update, even if the task is outdated. It is one if
     // the task exited during a rollback, or if its volume has moved to a node that only the new spec allows.
     const isUpdateStep = (cause === "restart" && isRollingBack(world.service)) || world.volumes.cannotFollowData(last);
-    return {
-      ...history,
-      phase: "interrupted",
-      last,
-      cause,
-      stops,
-      update: update === "due" && !isUpdateStep ? "none" : update,
-    };
+    return { ...empty, phase: "interrupted", last, cause, update: update === "due" && !isUpdateStep ? "none" : update };
   }
   const last = lastHolder(history.tasks);
   if (!last || last.desiredState >= TaskState.REMOVE) return empty;
@@ -89,93 +117,43 @@ export function hasExitedForGood(task: Task): boolean {
   return !shouldRestart(task);
 }
 
-/**
- * Reads a slot that is failing over while its node may still return, or whose node has just returned. Returns undefined
- * for any other slot, including one whose successor was created for another reason.
- */
-function readFailover(current: Task, found: ClassifiedTasks, world: OrchestratorInputs): OccupiedSlot | undefined {
-  const { history, live, stops, ended } = found;
-  let successor = live.findLast((task) => task !== current);
-  if (successor && successor.failoverOf !== current.id) return undefined;
-
-  if (!isFailingOver(current, world) && !(successor && isUp(successor, world))) {
-    if (!successor && ended?.task.failoverOf !== current.id) return undefined;
-    const kept = readOccupied(
-      current,
-      { ...found, live: live.filter((task) => task !== successor), ended: undefined },
-      world,
-    );
-    return successor ? { ...kept, stops: [...kept.stops, nodeReturnedStop(successor)] } : kept;
-  }
-
+function readFailover({ current, candidate, restart }: Roles, world: OrchestratorInputs): ReplacementState {
   // A successor that already runs is kept, because nothing else serves the slot.
-  if (successor && !isUp(successor, world) && isWithdrawn(successor, current, world)) successor = undefined;
-  const slot = {
-    ...history,
-    phase: "replacing",
-    cause: "failover",
-    current,
-    successor,
-    retry: ended && !successor && isReplaced(ended, world) ? ended : undefined,
-    update: updateOf(current, world),
-    cancelledMove: undefined,
-    stops: [...stops, ...surplusStops(live, current, successor)],
-  } as const;
-  return { ...slot, ...readWaits(slot, world) };
+  const isKept = candidate && (isUp(candidate, world) || !isWithdrawn(candidate, current, world));
+  const successor = isKept ? candidate : undefined;
+  return { phase: "replacing", cause: "failover", successor, retry: restart, update: updateOf(current, world) };
 }
 
-function readOccupied(current: Task, found: ClassifiedTasks, world: OrchestratorInputs): OccupiedSlot {
-  const { history, live, ended } = found;
-  const candidate = successorAmong(live, current, world);
-  const restart = ended && !candidate && isReplaced(ended, world) ? ended : undefined;
-
+/** A successor is kept only while the move or the update that created it still applies. */
+function readPaced(
+  { current, candidate, restart }: Roles,
+  { tasks }: SlotHistory,
+  world: OrchestratorInputs,
+): ReplacementState {
   let update = updateOf(current, world);
-  const last = lastHolder(history.tasks) ?? current;
+  const last = lastHolder(tasks) ?? current;
   if (update !== "none" && !candidate && !restart && last !== current) {
     if (isOfVersion(world.service, last) && hasExitedForGood(last)) update = "failed";
   }
-
+  const phase = phaseOf(current);
+  const due = update === "due" ? updateCause(world.service) : undefined;
   const cancelledMove = reasonToCancelMove(current, candidate, update, world);
-  let cause: PacedCause | undefined;
-  if (update === "due") cause = updateCause(world.service);
-  else if (!cancelledMove) cause = moveCause(current, world);
-  const isMoving = update !== "due" && cause !== undefined && hasBegunMove(current);
+  if (cancelledMove) return { phase, cause: due, update, cancelledMove };
 
-  // A successor is kept only while the move or update that created it still applies.
-  let successor: Task | undefined;
-  let retry: OwnStop | undefined;
-  if (isMoving) {
-    if (candidate && !isWithdrawn(candidate, current, world)) successor = candidate;
-    retry = restart;
-  } else if (!cancelledMove) {
-    if (candidate && continuesUpdate(current, candidate, world)) successor = candidate;
-    if (restart && retriesUpdate(current, restart.task, world)) retry = restart;
-    if (successor || retry) cause = updateCause(world.service);
+  const cause = due ?? moveCause(current, world);
+  if (!due && cause && hasBegunMove(current)) {
+    const successor = candidate && !isWithdrawn(candidate, current, world) ? candidate : undefined;
+    return { phase: "replacing", cause, successor, retry: restart, update };
   }
-
-  const slot = {
-    ...history,
-    phase: isMoving || successor || retry ? ("replacing" as const) : phaseOf(current),
-    current,
-    successor,
-    retry,
-    cause,
-    update,
-    cancelledMove,
-    stops: [...found.stops, ...surplusStops(live, current, successor)],
-  };
-  return { ...slot, ...readWaits(slot, world) };
+  const successor = candidate && continuesUpdate(current, candidate, world) ? candidate : undefined;
+  const retry = restart && retriesUpdate(current, restart.task, world) ? restart : undefined;
+  if (!successor && !retry) return { phase, cause, update };
+  return { phase: "replacing", cause: updateCause(world.service), successor, retry, update };
 }
 
 function phaseOf(task: Task): OccupiedSlot["phase"] {
   if (task.desiredState === TaskState.READY) return "waiting";
-  return stateOf(task) === TaskState.RUNNING ? "running" : "starting";
-}
-
-/** The candidate successor is the newest task. One that is older than `current` qualifies only in a rollback to it. */
-function successorAmong(live: readonly Task[], current: Task, world: OrchestratorInputs): Task | undefined {
-  if (live.at(-1) !== current) return live.at(-1);
-  return live.findLast((task) => task !== current && !isOutdated(task, world) && isOutdated(current, world));
+  return isRunning(task) ? "running" : "starting";
 }
 
 /** Whether a handover would take the slot from the service's spec to another one, as after a rollback. */
@@ -184,7 +162,7 @@ const isWithdrawn = (successor: Task, current: Task, world: OrchestratorInputs):
 
 /** While an update is paused, a version that may be failing is not tried beside one that runs. */
 function needsNewVersion(current: Task, world: OrchestratorInputs): boolean {
-  if (isUpdatePaused(world.service) && stateOf(current) === TaskState.RUNNING) return false;
+  if (isUpdatePaused(world.service) && isRunning(current)) return false;
   return isOutdated(current, world);
 }
 

@@ -100,13 +100,13 @@ export type VacantSlot = SlotBase &
 export interface OccupiedSlot extends SlotBase {
   readonly phase: "waiting" | "starting" | "running" | "replacing";
   readonly current: Task;
-  readonly successor: Task | undefined;
+  readonly successor?: Task | undefined;
   /** A successor that has just ended and gets another attempt. */
-  readonly retry: TaskStop | undefined;
+  readonly retry?: TaskStop | undefined;
   /** Why `current` is being replaced, or will be in its turn. */
   readonly cause: PacedCause | "failover" | undefined;
   /** Why the move that `current` records ends in this plan. */
-  readonly cancelledMove: string | undefined;
+  readonly cancelledMove?: string;
   /** The slot's tasks with the desired state READY that may start now. */
   readonly startable: readonly Task[];
   /** Why its tasks wait, apart from the budget. */

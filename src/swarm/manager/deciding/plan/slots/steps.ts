@@ -9,7 +9,13 @@
  * A task is created as RUNNING only if it may run beside its predecessors. Any other waits in READY for `starts.ts`, so
  * that a slot has one writer. The steps follow from the store, so a new leader can continue after any of them.
  */
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { create } from "@bufbuild/protobuf";
+import {
+  type Replacement,
+  Replacement_Cause,
+  ReplacementSchema,
+  type Task,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../../volumes/storage.ts";
 import { isOnNode, isToMove } from "../../../common/tasks.ts";
@@ -32,18 +38,26 @@ import {
 } from "./slot.ts";
 import { handoverStop, turnStops } from "./stops.ts";
 import { isKeptForTrial } from "../rollouts/earlier-version.ts";
-import { lastHolder } from "../../records/slot.ts";
+import { lastHolder, replacementOf } from "../../records/slot.ts";
 import { isRestartOf } from "./starts.ts";
 
 const { READY, RUNNING } = TaskState;
+const { UPDATE, MOVE, FAILOVER } = Replacement_Cause;
+
+interface Creation {
+  readonly do: "create";
+  readonly task: Task;
+  /** The task that this one restarts. */
+  readonly exited?: Task;
+  /** The update under way, if the task replaces an outdated one outside a turn. */
+  readonly dueIn?: bigint;
+  /** Set if the task is a successor. */
+  readonly replacement?: Replacement;
+}
 
 /** The steps that change the store. */
 export type StoreStep =
-  /**
-   * `exited` is the task that this one restarts. `dueIn` is the update under way, if the task replaces an
-   * outdated one outside a turn.
-   */
-  | { readonly do: "create"; readonly task: Task; readonly exited?: Task; readonly dueIn?: bigint }
+  | Creation
   | { readonly do: "start" | "begin move"; readonly task: Task }
   | { readonly do: "add to history"; readonly task: Task; readonly before: Task }
   | { readonly do: "cancel move"; readonly task: Task; readonly reason: string }
@@ -60,7 +74,7 @@ export type SlotStep =
 export const stop = (decided: TaskStop): StoreStep => ({ do: "stop", ...decided });
 const wait = (task: Task, reason: WaitReason): StoreStep => ({ do: "wait", task, reason });
 
-export function creation(task: Task, replaced: Task | undefined, world: OrchestratorInputs, isTurn = false): StoreStep {
+export function creation(task: Task, replaced: Task | undefined, world: OrchestratorInputs, isTurn = false): Creation {
   if (!replaced) return { do: "create", task };
   const { update } = world.rollout;
   const wasDue = update && !isTurn && replaced.desiredState !== TaskState.REMOVE && isOutdated(replaced, world);
@@ -70,6 +84,13 @@ export function creation(task: Task, replaced: Task | undefined, world: Orchestr
     ...(isRestartOf(replaced, task, world) && { exited: replaced }),
     ...(wasDue && { dueIn: update.id }),
   };
+}
+
+/** Makes the new task the successor of `current`. A leader of 0.7 reads the cause from the task. */
+function beside({ id: currentId }: Task, slot: Pick<OccupiedSlot, "cause">, step: Creation): Creation {
+  const cause = slot.cause === "failover" ? FAILOVER : isMoveCause(slot.cause) ? MOVE : UPDATE;
+  if (cause === FAILOVER) step.task.failoverOf = currentId;
+  return { ...step, replacement: create(ReplacementSchema, { currentId, successorId: step.task.id, cause }) };
 }
 
 /**
@@ -91,7 +112,7 @@ function vacantSteps(slot: VacantSlot, admission: Admission | undefined, world: 
     }
     case "interrupted":
       if (slot.update === "due") return createForUpdate(slot, slot.last, world);
-      return replaceEnded(slot.last, slot.cause, nextTask(slot, slot.last, READY, world), world);
+      return [replaceEnded(slot, slot.last, slot.cause, world)];
     case "finished":
       return admission === "admitted"
         ? createForUpdate(slot, slot.last, world)
@@ -115,14 +136,14 @@ function occupiedSteps(slot: OccupiedSlot, admission: Admission | undefined, wor
 
 function replacementSteps(slot: OccupiedSlot, admission: Admission | undefined, world: OrchestratorInputs): SlotStep[] {
   const { current, retry, cause } = slot;
-  if (cause === "failover") return continueFailover(slot, world);
-  if (admission === "admitted" && slot.update === "due") return beginUpdate(slot, world);
+  if (admission === "admitted" && slot.update === "due" && cause !== "failover") return beginUpdate(slot, world);
   if (admission === "admitted" && slot.phase === "running") return beginMove(slot, world);
 
   const handover = handoverStop(slot, world);
   if (handover) return admission === "turn" ? [wait(current, { for: "turn" })] : [stop(handover)];
 
-  const steps = retry ? replaceEnded(retry.task, retry.reason, nextTask(slot, retry.task, READY, world), world) : [];
+  const steps: SlotStep[] = retry ? [beside(current, slot, replaceEnded(slot, retry.task, retry.reason, world))] : [];
+  if (cause === "failover") return [...steps, ...continueFailover(slot, world)];
   if (slot.phase === "replacing" && isMoveCause(cause)) return [...steps, ...continueMove(slot, world)];
 
   steps.push(...awaitPrerequisite(slot, current, world));
@@ -134,49 +155,51 @@ function replacementSteps(slot: OccupiedSlot, admission: Admission | undefined, 
 
 function continueFailover(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
   const { current, successor, retry } = slot;
-  const handover = handoverStop(slot, world);
-  if (handover) return [stop(handover)];
-  const last = lastHolder(slot.tasks) ?? current;
-  if (successor || (!retry && last.failoverOf === current.id && hasExitedForGood(last))) return [];
-  const task = { ...nextTask(slot, retry?.task ?? current, READY, world), failoverOf: current.id };
-  return retry ? replaceEnded(retry.task, retry.reason, task, world) : [creation(task, current, world)];
+  const hasFailed = replacementOf(current, world.view)?.cause === FAILOVER && hasFailedSuccessor(slot);
+  if (successor || retry || hasFailed) return [];
+  return [beside(current, slot, creation(nextTask(slot, current, READY, world), current, world))];
 }
 
+const hasFailedSuccessor = ({ tasks, current }: OccupiedSlot): boolean =>
+  hasExitedForGood(lastHolder(tasks) ?? current);
+
 /** A restart that keeps its version for the trial uses no attempt, so that one is left for the service's spec. */
-function replaceEnded(ended: Task, reason: StopReason, task: Task, world: OrchestratorInputs): SlotStep[] {
+function replaceEnded(slot: Slot, ended: Task, reason: StopReason, world: OrchestratorInputs): Creation {
+  const task = nextTask(slot, ended, READY, world);
   const isAttempt = reason === "restart" && hasExitedByItself(ended) && sharesAttempts(ended, task);
   if (isAttempt && task.restarts && !isKeptForTrial(task, world)) task.restarts = withRestart(task.restarts, ended);
-  return [creation(task, ended, world)];
+  return creation(task, ended, world);
 }
 
 /** Begins the slot's update. An existing successor is reused if it already has the right version. */
 function beginUpdate(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
   const { current, successor } = slot;
-  const stops = turnStops(slot, world).map(stop);
-  if (successor && !isOutdated(successor, world)) return [...stops, { do: "monitor", task: successor }];
+  const stops = turnStops(slot, world);
+  if (successor && !isOutdated(successor, world)) return [...stops.map(stop), { do: "monitor", task: successor }];
   const replaced = isToLeaveNode(current, world) ? current : (successor ?? current);
-  return [...stops, ...createForUpdate(slot, replaced, world)];
+  const serving = [current, successor].find((task) => !stops.some((decided) => decided.task === task));
+  return [...stops.map(stop), ...createForUpdate(slot, replaced, world, serving)];
 }
 
-function createForUpdate(slot: Slot, replaced: Task, world: OrchestratorInputs): SlotStep[] {
+function createForUpdate(slot: Slot, replaced: Task, world: OrchestratorInputs, serving?: Task): SlotStep[] {
   const startsFirst = updatesStartFirst(world.service) && !slot.tasks.some((task) => isLeavingWriter(task, world));
   const task = updatedTask(slot, replaced, startsFirst ? RUNNING : READY, world);
-  return [creation(task, replaced, world, true), { do: "monitor", task }];
+  const step = creation(task, replaced, world, true);
+  return [serving ? beside(serving, { cause: "update" }, step) : step, { do: "monitor", task }];
 }
 
 function beginMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
   const { current, cause } = slot;
   const task = nextTask(slot, current, handoverOf(cause, current, world.service).isStopFirst ? READY : RUNNING, world);
   if (current.move && isToMove(current)) task.preferredNodeId = current.move.to;
-  return [creation(task, current, world), { do: "begin move", task: current }];
+  return [beside(current, slot, creation(task, current, world)), { do: "begin move", task: current }];
 }
 
 /** A move keeps its turn until the handover, also if its successor is lost. */
 function continueMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
   const { current, successor, retry, cause } = slot;
   if (successor || retry) return [wait(current, { for: handoverOf(cause, current, world.service).wait })];
-  if (hasExitedForGood(lastHolder(slot.tasks) ?? current)) return [wait(current, { for: "drain deadline" })];
-  return beginMove(slot, world);
+  return hasFailedSuccessor(slot) ? [wait(current, { for: "drain deadline" })] : beginMove(slot, world);
 }
 
 function awaitPrerequisite(slot: Slot, task: Task, world: OrchestratorInputs): SlotStep[] {

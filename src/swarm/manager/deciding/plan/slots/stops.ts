@@ -2,7 +2,7 @@
  * Decides that a task stops. This module is pure. No other module makes a `TaskStop`, or writes a desired state that
  * ends a task.
  *
- * A task stops for a reason of its own (`ownStop`), because its slot has no place for it (`surplusStops`), in its
+ * A task stops for a reason of its own (`ownStop`), because its slot has no place for it (`surplusStop`), in its
  * slot's turn (`turnStops`, `handoverStop`), on request (`requestedStop`), or with its slot (`removalStops`).
  */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
@@ -11,16 +11,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { accessOf, explicitTimeoutMs, LIVE_JOB_TIMED_OUT, stopsVolumeUsers } from "../../../../volumes/access.ts";
 import { isOfCurrentRun, recordOf, INTERRUPTED_BY_UPDATE } from "../../jobs/record.ts";
-import {
-  hasBegunMove,
-  isGlobal,
-  isInvalid,
-  isLost,
-  isOnNode,
-  isOver,
-  isRefused,
-  stateOf,
-} from "../../../common/tasks.ts";
+import { isGlobal, isInvalid, isLost, isOnNode, isOver, isRefused, stateOf } from "../../../common/tasks.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
 import { standingInDrain } from "../moves/drain.ts";
 import { awaitsNode, isInReturnWindow, labelledFailoverDelayMs } from "../moves/failover.ts";
@@ -36,7 +27,7 @@ import {
   updatesStartFirst,
 } from "./causes.ts";
 import { isEligible } from "../../records/eligibility.ts";
-import type { EvictionCause, OccupiedSlot, TaskStop, UrgentCause } from "./slot.ts";
+import type { EvictionCause, OccupiedSlot, StopReason, TaskStop, UrgentCause } from "./slot.ts";
 
 export interface OwnStop extends TaskStop {
   readonly reason: UrgentCause | "removed";
@@ -97,15 +88,10 @@ export function jobStop(task: Task, world: OrchestratorInputs): TaskStop | undef
 
 export const requestedStop = (task: Task, reason: EvictionCause): OwnStop => ({ task, reason });
 
-export const nodeReturnedStop = (task: Task): TaskStop => ({ task, reason: "node returned" });
-
 export const removalStops = (tasks: readonly Task[]): TaskStop[] => tasks.map((task) => ({ task, reason: "removed" }));
 
-/** Stops all of a slot's tasks except the current one and its successor. */
-export function surplusStops(live: readonly Task[], current: Task, successor: Task | undefined): TaskStop[] {
-  const reason = hasBegunMove(current) ? "move cancelled" : "superseded";
-  return live.filter((task) => task !== current && task !== successor).map((task) => ({ task, reason }));
-}
+/** Stops a task that is neither its slot's current one nor a successor with a cause. */
+export const surplusStop = (task: Task, reason: StopReason = "superseded"): TaskStop => ({ task, reason });
 
 /** Stops the current task if its successor has come far enough. */
 export function handoverStop(slot: OccupiedSlot, world: OrchestratorInputs): TaskStop | undefined {

@@ -3,10 +3,12 @@ import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
-import { NodeSchema, type Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSchema, Replacement_Cause, type Service } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   RestartPolicy_RestartCondition,
+  TaskState,
   UpdateConfig_FailureAction,
+  UpdateConfig_UpdateOrder,
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { isFinishedTask } from "../../../../../../src/swarm/manager/deciding/records/slot.ts";
@@ -114,6 +116,39 @@ test("a slot's record ends with the slot, and with its service", async (t) => {
   await world.control.removeService(web.id);
   await world.run(2_000);
   assert.deepEqual(keys(), []);
+});
+
+/** A start-first update whose successor takes 20 s to start. */
+async function replacing(t: TestContext) {
+  const [world, web] = await swarmWith(t, service(1, { update: { order: UpdateConfig_UpdateOrder.START_FIRST } }));
+  world.startMs = 20_000;
+  await update(world, web, (spec) => Object.assign(containerOf(spec), { image: "v2" }));
+  await world.run(1_000);
+  const [current, successor] = world.wanted(web.id);
+  assert.ok(current && successor);
+  const recorded = () =>
+    world.store.view.all("slot").map(({ replacement: one }) => one && [one.currentId, one.successorId, one.cause]);
+  return { world, current, successor, recorded, wanted: () => world.wanted(web.id).map(({ id }) => id) };
+}
+
+test("a replacement is recorded until the handover, and the migration infers the same", async (t) => {
+  const { world, current, successor, recorded, wanted } = await replacing(t);
+  const expected = [[current.id, successor.id, Replacement_Cause.UPDATE]];
+  assert.deepEqual(recorded(), expected);
+  await world.upgradeFrom((tx) => {
+    for (const { id } of tx.all("slot")) tx.remove("slot", id);
+  });
+  assert.deepEqual(recorded(), expected);
+  await world.run(30_000);
+  assert.deepEqual([recorded(), wanted()], [[undefined], [successor.id]]);
+});
+
+test("a task that the record does not name is stopped, also if it is the newest", async (t) => {
+  const { world, current, successor, wanted } = await replacing(t);
+  const stray = { ...successor, id: "stray", nodeId: "", meta: undefined, desiredState: TaskState.READY };
+  await world.store.update((tx) => tx.create("task", stray));
+  await world.run(1_000);
+  assert.deepEqual(wanted(), [current.id, successor.id]);
 });
 
 test("beside a manager of 0.7, a leader infers the records and keeps them in memory; then it stores them", async (t) => {

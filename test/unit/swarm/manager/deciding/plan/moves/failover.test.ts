@@ -68,6 +68,21 @@ test("a proxy that lists the tasks finds the old one only while its node is up",
   assert.equal(backends(), 1);
 });
 
+test("a manager without slot records lists the same, and as the leader it continues the failover", async (t) => {
+  const { world, tasks, history, thaw } = await frozen(t, 30_000);
+  const listed = () => listTasks(world.control, new Map([["desired-state", ["running"]]])).length;
+  await world.store.update((tx) => {
+    for (const { id } of tx.all("slot")) tx.remove("slot", id);
+    for (const cluster of tx.all("cluster")) tx.update("cluster", { ...cluster, schemaVersion: 0 });
+  });
+  assert.equal(listed(), 1);
+  await world.upgradeFrom(() => {});
+  await world.run(1_000);
+  assert.deepEqual([tasks(), history()], [["new RUNNING", "old"], 2]);
+  await thaw();
+  assert.deepEqual([tasks(), history()], [["old"], 1]);
+});
+
 test("a replacement that runs has taken over", async (t) => {
   const { tasks, thaw } = await frozen(t, 100);
   assert.deepEqual(tasks(), ["new RUNNING"]);

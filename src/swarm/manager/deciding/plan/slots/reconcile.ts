@@ -5,7 +5,7 @@ import { type SlotChange, slotEnded, lastHolder, lastTaskForgotten, lastTaskEnde
 import { isOfCurrentRun } from "../../jobs/record.ts";
 import { isGlobal, isOver } from "../../../common/tasks.ts";
 
-function upkeepOf({ key, last, turn }: SlotRecord, world: OrchestratorInputs): SlotChange | undefined {
+function reconciliationOf({ key, last, turn }: SlotRecord, world: OrchestratorInputs): SlotChange | undefined {
   const { service } = world;
   const tasks = tasksOfSlots(world).get(key);
   // A removed slot's failures still count towards its update's.
@@ -16,9 +16,9 @@ function upkeepOf({ key, last, turn }: SlotRecord, world: OrchestratorInputs): S
   return isOver(holder) && !isOver(last) ? lastTaskEnded(holder) : undefined;
 }
 
-export function* recordUpkeep(world: OrchestratorInputs): Iterable<[key: string, SlotChange]> {
+export function* reconcileRecords(world: OrchestratorInputs): Iterable<[key: string, SlotChange]> {
   for (const record of world.view.slotsOfService(world.service.id)) {
-    const change = upkeepOf(record, world);
+    const change = reconciliationOf(record, world);
     if (change) yield [record.key, change];
   }
 }
