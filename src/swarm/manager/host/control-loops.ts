@@ -51,7 +51,7 @@ export function startControlLoops(
     (view) => new PinnedPlacer(view),
   );
   // Created in the order of a task's life cycle, which is the order in which simultaneous ticks run.
-  const orchestrator = new Orchestrator(store, clusterId, clock, log, forecaster, fetchImage, checkStart, hasReported);
+  const orchestrator = new Orchestrator(store, clock, log, forecaster, fetchImage, checkStart, hasReported);
   const allocator = new Allocator(store, clusterId, clock, log);
   const scheduler = new Scheduler(store, clock, log, (retry) => new DataScheduling(store, clock, callers, retry));
   const loops = [

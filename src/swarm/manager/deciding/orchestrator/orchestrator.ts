@@ -21,42 +21,41 @@ import type { Forecaster } from "../scheduler/forecast.ts";
 import { isGlobal, isInvalid, isLost, isOver, isRefused, stateOf } from "../../common/tasks.ts";
 import { Actions } from "../plan/actions.ts";
 import { Burst } from "./burst.ts";
-import type { FetchInputs, FetchState } from "../plan/fetching/fetch-first.ts";
+import type { FetchInputs } from "../plan/fetching/fetch-first.ts";
 import { type CheckStart, type FetchImage, ImageFetches } from "./image-fetches.ts";
-import type { OrchestratorInputs } from "../plan/inputs.ts";
+import { inputsFrom, type OrchestratorInputs } from "../plan/inputs.ts";
 import { isPrerequisite, Prerequisites } from "../plan/updates/prerequisites.ts";
-import { planService } from "../plan/service.ts";
+import { planService, type ServicePlan } from "../plan/service.ts";
 import { stop } from "../plan/slots/steps.ts";
 import { removalStops } from "../plan/slots/stops.ts";
 import { hasOutdatedPolicy } from "../plan/tasks/task.ts";
 import { isUpdatePaused, isUpdateUnderWay } from "../records/update-status.ts";
-import { rolloutOf } from "../records/rollout.ts";
 import { slotEnded } from "../records/slot.ts";
 
 const DEBOUNCE_MS = 1;
 
+/** What the next plan of a service, and the changes that trigger it, need of the last one. */
+interface LastPlan extends Omit<ServicePlan, "actions"> {
+  readonly specVersion: bigint | undefined;
+  /** The values that `OrchestratorInputs.since` has returned. */
+  readonly since: ReadonlyMap<string, number>;
+}
+
 export class Orchestrator {
   readonly #store: ObjectStore;
-  readonly #clusterId: string;
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #loop: ReconcileLoop;
   readonly #stopWatching: () => void;
-  /** The services whose tasks are being updated or moved. */
-  readonly #followed = new Set<string>();
-  /** The services whose trial begins with their next running task. */
-  readonly #awaitingTrial = new Set<string>();
+  readonly #plans = new Map<string, LastPlan>();
   readonly #forecaster: Forecaster;
   readonly #hasReported: HasReported;
   readonly #fetches: ImageFetches | undefined;
-  readonly #fetching = new Map<string, FetchState & { readonly version: bigint | undefined }>();
   readonly #prerequisites: Prerequisites;
   readonly #dirty = new Set<string>();
   readonly #burst = new Burst();
   /** When each service must be planned again. */
   readonly #wakeAt = new Map<string, number>();
-  /** The values that `OrchestratorInputs.since` returned in each service's last plan. */
-  readonly #since = new Map<string, ReadonlyMap<string, number>>();
   /**
    * The writes of large plans that did not fit into one transaction. They are discarded when the service becomes dirty.
    */
@@ -64,7 +63,6 @@ export class Orchestrator {
 
   constructor(
     store: ObjectStore,
-    clusterId: string,
     clock: Clock,
     log: Logger,
     forecaster: Forecaster,
@@ -73,7 +71,6 @@ export class Orchestrator {
     hasReported: HasReported = () => true,
   ) {
     this.#store = store;
-    this.#clusterId = clusterId;
     this.#clock = clock;
     this.#log = log;
     this.#forecaster = forecaster;
@@ -127,8 +124,8 @@ export class Orchestrator {
           if (task.serviceId) this.#dirty.add(task.serviceId);
         }
         // A node that fetches a service's image may have none of its tasks yet.
-        for (const [id, { requests }] of this.#fetching) {
-          if (requests.some(({ nodeId }) => nodeId === change.object.id)) this.#dirty.add(id);
+        for (const [id, { fetching }] of this.#plans) {
+          if (fetching?.requests.some(({ nodeId }) => nodeId === change.object.id)) this.#dirty.add(id);
         }
         affectsGlobal = true;
       }
@@ -159,13 +156,13 @@ export class Orchestrator {
     if (!old) return object.desiredState === TaskState.READY || hasOutdatedPolicy(object, service);
     if (old.desiredState !== object.desiredState || old.move !== object.move) return true;
     if (old.nodeId !== object.nodeId && isInvalid(this.#store.view.get("node", object.nodeId))) return true;
-    const isFollowed = this.#followed.has(object.serviceId);
-    if (isFollowed && isRefused(old) !== isRefused(object)) return true;
+    const { followsProgress, awaitsRunningTask } = this.#plans.get(service.id) ?? {};
+    if (followsProgress && isRefused(old) !== isRefused(object)) return true;
     if (stateOf(old) === stateOf(object)) return old.status?.ending !== object.status?.ending;
-    if (isOver(object) || isFollowed) return true;
+    if (isOver(object) || followsProgress) return true;
     // The timeout of a live backup begins when its task starts.
     if (isAccessTask(object)) return true;
-    return stateOf(object) === TaskState.RUNNING && this.#awaitingTrial.has(service.id);
+    return stateOf(object) === TaskState.RUNNING && awaitsRunningTask === true;
   }
 
   async #tick(): Promise<void> {
@@ -201,10 +198,11 @@ export class Orchestrator {
     this.#remainders.delete(id);
     const actions =
       rest && rest.service === service ? rest.actions : service ? this.#plan(service, now) : this.#planRemoval(id);
-    if (!this.#fetching.has(id)) this.#forecaster.forget(id);
+    const fetching = this.#plans.get(id)?.fetching;
+    if (!fetching) this.#forecaster.forget(id);
     if (!actions.isEmpty) await this.#write(id, actions);
     // Send the requests after the write, because a node may get an image from other nodes only for a stored update.
-    this.#fetches?.set(id, this.#fetching.get(id)?.requests ?? []);
+    this.#fetches?.set(id, fetching?.requests ?? []);
   }
 
   async #write(id: string, actions: Actions): Promise<void> {
@@ -213,8 +211,8 @@ export class Orchestrator {
   }
 
   #planRemoval(id: string): Actions {
-    for (const byService of [this.#fetching, this.#followed, this.#awaitingTrial, this.#wakeAt, this.#since])
-      byService.delete(id);
+    this.#plans.delete(id);
+    this.#wakeAt.delete(id);
     const actions = new Actions(undefined, id);
     for (const { key } of this.#store.view.slotsOfService(id)) actions.changeRecord(key, slotEnded);
     const wall = this.#clock.now();
@@ -224,10 +222,10 @@ export class Orchestrator {
 
   #fetchInputs(service: Service, now: number): FetchInputs | undefined {
     const fetches = this.#fetches;
-    const previous = this.#fetching.get(service.id);
+    const last = this.#plans.get(service.id);
     if (!fetches) return undefined;
     return {
-      previous: previous?.version === service.specVersion?.index ? previous : undefined,
+      previous: last?.specVersion === service.specVersion?.index ? last?.fetching : undefined,
       forecast: (rounds) => this.#forecaster.predict(service, rounds, this.#store.view, now),
       refusals: (turns, leaving) => this.#forecaster.refusals(service, turns, leaving, this.#store.view, now),
       resultOf: (request) => fetches.resultOf(request),
@@ -242,12 +240,7 @@ export class Orchestrator {
     let prerequisites: { readonly waitingFor: string | undefined } | undefined;
     this.#wakeAt.delete(id);
     const world: OrchestratorInputs = {
-      service,
-      rollout: rolloutOf(service),
-      view,
-      cluster: view.get("cluster", this.#clusterId),
-      volumes: slotVolumes(service, view),
-      node: (nodeId) => view.get("node", nodeId),
+      ...inputsFrom(service, slotVolumes(service, view), view, wall),
       waitingFor: () => {
         prerequisites ??= { waitingFor: this.#prerequisites.waitingFor(world) };
         return prerequisites.waitingFor;
@@ -256,24 +249,15 @@ export class Orchestrator {
       rollbackObstacle: () => rollbackRefusal(service, view),
       hasReported: this.#hasReported,
       now,
-      wall,
       since: (what, stamp) => {
-        const at = this.#since.get(id)?.get(what) ?? now - Math.max(0, wall - stamp);
+        const at = this.#plans.get(id)?.since.get(what) ?? now - Math.max(0, wall - stamp);
         since.set(what, at);
         return at;
       },
       wake: (at) => this.#wakeAt.set(id, Math.min(at, this.#wakeAt.get(id) ?? at)),
     };
-    const images = this.#fetchInputs(service, now);
-    const { actions, fetching, followsProgress, awaitsRunningTask } = planService(world, images);
-    if (awaitsRunningTask) this.#awaitingTrial.add(id);
-    else this.#awaitingTrial.delete(id);
-    if (fetching) this.#fetching.set(id, { ...fetching, version: service.specVersion?.index });
-    else this.#fetching.delete(id);
-    if (followsProgress) this.#followed.add(id);
-    else this.#followed.delete(id);
-    if (since.size > 0) this.#since.set(id, since);
-    else this.#since.delete(id);
+    const { actions, ...plan } = planService(world, this.#fetchInputs(service, now));
+    this.#plans.set(id, { ...plan, specVersion: service.specVersion?.index, since });
     return actions;
   }
 }

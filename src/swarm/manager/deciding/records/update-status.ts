@@ -4,6 +4,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   type UpdateConfig,
+  UpdateConfig_UpdateOrder,
   type UpdateFailure,
   UpdateFailureSchema,
   UpdateStatus_UpdateState,
@@ -11,6 +12,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { exitReason } from "../../common/tasks.ts";
+import { needsSingleWriter } from "./pinned.ts";
 
 const { UPDATING, PAUSED, COMPLETED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 
@@ -37,6 +39,9 @@ export const isUpdateWaiting = ({ updateStatus }: Service): boolean =>
 
 export const updateConfigOf = (service: Service): UpdateConfig | undefined =>
   isRollingBack(service) ? service.spec?.rollback : service.spec?.update;
+
+export const updatesStartFirst = (service: Service): boolean =>
+  updateConfigOf(service)?.order === UpdateConfig_UpdateOrder.START_FIRST && !needsSingleWriter(service);
 
 function withStatus(state: UpdateStatus_UpdateState, message: string, wall: number, waiting = false): ServiceEdit {
   return (service) => {

@@ -12,7 +12,7 @@ import { TaskState, type UpdateConfig } from "#proto/docker/swarmkit/types_pb.js
 import { isStateful } from "../../../../volumes/storage.ts";
 import { durationMs } from "../../../common/defaults.ts";
 import { isDrained, isOver, isRefused, stateOf, createdAt } from "../../../common/tasks.ts";
-import { handoverOf, isOutdated, isToLeaveNode, isUp, updatesStartFirst } from "./causes.ts";
+import { handoverOf, isOutdated, isToLeaveNode, isUp } from "./causes.ts";
 import { leftInDrain } from "../moves/drain.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
 import { isMoveCause, isOccupied, type OccupiedSlot, type Slot, taskOf } from "./slot.ts";
@@ -20,7 +20,7 @@ import { isFirstOfMove } from "./starts.ts";
 import { handoverStop, turnStops } from "./stops.ts";
 import { moveMonitorMs } from "../tasks/task.ts";
 import type { UpdateRun } from "../updates/update-run.ts";
-import { updateConfigOf } from "../../records/update-status.ts";
+import { updateConfigOf, updatesStartFirst } from "../../records/update-status.ts";
 import { awaitsLostNode, isInBatch, isWorking, overlapsInTrial } from "../rollouts/batch.ts";
 import { isOnTrial } from "../../records/rollout.ts";
 import { isInCrashLoop } from "../tasks/crashes.ts";

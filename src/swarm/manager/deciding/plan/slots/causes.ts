@@ -4,9 +4,8 @@
  * module is pure.
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState, UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../../volumes/storage.ts";
-import { needsSingleWriter } from "../../records/pinned.ts";
 import {
   hasBegunMove,
   isDesiredRunning,
@@ -24,7 +23,7 @@ import type { OrchestratorInputs } from "../inputs.ts";
 import { isMoveCause, type MoveCause, type OccupiedSlot, type PacedCause, type SlotUpdate } from "./slot.ts";
 import { isDirty } from "../tasks/task.ts";
 import { movesStartFirst } from "../../records/slot.ts";
-import { isRollingBack, isUpdatePaused, updateConfigOf } from "../../records/update-status.ts";
+import { isRollingBack, isUpdatePaused } from "../../records/update-status.ts";
 
 const BLOCKED_RECHECK_MS = 1_000;
 
@@ -76,9 +75,6 @@ export const hasReached = (task: Task, state: TaskState, world: OrchestratorInpu
   stateOf(task) >= state && !isOver(task) && !isLost(world.node(task.nodeId));
 
 export const isUp = (task: Task, world: OrchestratorInputs): boolean => hasReached(task, TaskState.RUNNING, world);
-
-export const updatesStartFirst = (service: Service): boolean =>
-  updateConfigOf(service)?.order === UpdateConfig_UpdateOrder.START_FIRST && !needsSingleWriter(service);
 
 /**
  * Whether a stateful task is leaving its node and may still write. It must stop first, even in a start-first update.

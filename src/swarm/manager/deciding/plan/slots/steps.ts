@@ -20,7 +20,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../../volumes/storage.ts";
 import { isOnNode, isToMove } from "../../../common/tasks.ts";
 import type { Admission } from "./budget.ts";
-import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle, updatesStartFirst } from "./causes.ts";
+import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle } from "./causes.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { nextTask, updatedTask } from "../tasks/next-task.ts";
 import { hasExitedForGood } from "./read-slot.ts";
@@ -39,6 +39,7 @@ import {
 import { handoverStop, turnStops } from "./stops.ts";
 import { isKeptForTrial } from "../rollouts/earlier-version.ts";
 import { lastHolder, replacementOf } from "../../records/slot.ts";
+import { updatesStartFirst } from "../../records/update-status.ts";
 import { isRestartOf } from "./starts.ts";
 
 const { READY, RUNNING } = TaskState;

@@ -17,15 +17,8 @@ import { standingInDrain } from "../moves/drain.ts";
 import { awaitsNode, isInReturnWindow, labelledFailoverDelayMs } from "../moves/failover.ts";
 import { overlapsInTrial } from "../rollouts/batch.ts";
 import { isKeptTooLate } from "../rollouts/earlier-version.ts";
-import {
-  handoverOf,
-  hasReached,
-  isLeavingWriter,
-  isOutdated,
-  updateCause,
-  updateObstacle,
-  updatesStartFirst,
-} from "./causes.ts";
+import { handoverOf, hasReached, isLeavingWriter, isOutdated, updateCause, updateObstacle } from "./causes.ts";
+import { updatesStartFirst } from "../../records/update-status.ts";
 import { isEligible } from "../../records/eligibility.ts";
 import type { EvictionCause, OccupiedSlot, StopReason, TaskStop, UrgentCause } from "./slot.ts";
 

@@ -10,24 +10,19 @@ import {
   TaskSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { EndpointSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import {
-  type Annotations,
-  AnnotationsSchema,
-  TaskState,
-  UpdateConfig_UpdateOrder,
-} from "#proto/docker/swarmkit/types_pb.js";
+import { type Annotations, AnnotationsSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { sameList } from "../../../../../base/collections/list.ts";
-import { memoize } from "../../../../../base/collections/memo.ts";
+import { memoize, memoizeLast } from "../../../../../base/collections/memo.ts";
 import { swarmId } from "../../../../../base/id.ts";
 import { hasFeature } from "../../../../specs/features.ts";
 import { hasPolicyLabels, policyRevision } from "../../../../policy/specs.ts";
 import { attachmentConfigs, hasIngressPort } from "../../allocator/plan.ts";
-import { keptVolumesOf, needsSingleWriter } from "../../records/pinned.ts";
+import { keptVolumesOf } from "../../records/pinned.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../../common/defaults.ts";
 import { constraintsOf, meets } from "../../records/constraints.ts";
 import { byAge, createdAt, hasStarted, isOver, slotOf, stateOf } from "../../../common/tasks.ts";
 import { canonicalTaskSpec } from "../../records/canonical-spec.ts";
-import { isUpdateUnderWay, updateConfigOf } from "../../records/update-status.ts";
+import { isUpdateUnderWay, updatesStartFirst } from "../../records/update-status.ts";
 import { taskLabelsKey } from "../../../../../base/labels/values.ts";
 import { noEndpoint, portKeys, isSameEndpointSpec } from "../../records/revision.ts";
 
@@ -67,7 +62,7 @@ export function newTask(
     slot,
     nodeId,
     desiredState,
-    startFirst: updateConfigOf(service)?.order === UpdateConfig_UpdateOrder.START_FIRST && !needsSingleWriter(service),
+    startFirst: updatesStartFirst(service),
     spec: spec?.task ?? {},
     specVersion: service.specVersion ?? {},
     annotations: {},
@@ -91,8 +86,10 @@ export const moveMonitorMs = (service: Service | undefined): number =>
  * Whether the task's spec is equivalent to the service's. An explicit default equals an omitted one, so clients that
  * send back the whole spec (such as Docker's Python SDK when scaling) cause no update. New registry credentials do not
  * restart a task, and neither does a new placement that its node satisfies.
+ *
+ * It is cached, because at every step an update checks all tasks that it has not reached.
  */
-function isSameWork({ spec }: Service, task: Task, node: Node | undefined): boolean {
+const isSameWork = memoizeLast((task: Task, spec: Service["spec"], node: Node | undefined): boolean => {
   const desired = spec?.task ?? create(TaskSpecSchema);
   const has = task.spec ?? create(TaskSpecSchema);
   if (equals(TaskSpecSchema, desired, has)) return true;
@@ -105,18 +102,7 @@ function isSameWork({ spec }: Service, task: Task, node: Node | undefined): bool
   const constraints = constraintsOf(desired);
   if (node && constraints && meets(node, constraints)) desiredSpec.placement = actualSpec.placement;
   return equals(TaskSpecSchema, desiredSpec, actualSpec);
-}
-
-/** Caches the last comparison for each task: at every step, an update checks all tasks that it has not reached. */
-const compared = new WeakMap<Task, { spec: Service["spec"]; node: Node | undefined; isSame: boolean }>();
-
-function isKnownSameWork(service: Service, task: Task, node: Node | undefined): boolean {
-  const last = compared.get(task);
-  if (last && last.spec === service.spec && last.node === node) return last.isSame;
-  const isSame = isSameWork(service, task, node);
-  compared.set(task, { spec: service.spec, node, isSame });
-  return isSame;
-}
+});
 
 function hasItsImage({ status }: Task): boolean {
   return status !== undefined && status.state >= TaskState.READY && status.state <= TaskState.RUNNING;
@@ -161,7 +147,7 @@ export function isDirty(service: Service, task: Task, node: Node | undefined): b
   if (!hasSameEndpoint(service, task)) return true;
   if (node && hasPolicyLabels(service.spec?.annotations?.labels) && !hasFeature(node, "network-policy")) return true;
   if (task.specVersion && isOfVersion(service, task) && !task.keptVersion) return false;
-  if (!isKnownSameWork(service, task, node)) return true;
+  if (!isSameWork(task, service.spec, node)) return true;
   if (!hasSameLabels(service, task)) return true;
   return task.endpoint !== undefined && !isSameEndpointSpec(service.spec?.endpoint, task.endpoint.spec);
 }
