@@ -1,4 +1,4 @@
-/** A rule of the manager's layering: one file decides that a task stops. */
+/** Rules of the manager's layering: which files write tasks, and that one of them decides when a task stops. */
 import assert from "node:assert/strict";
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -26,4 +26,10 @@ test("only the planner creates a service's tasks", () => {
     // A standalone container's attachment has no service.
     "serving/server/attachment-api.ts",
   ]);
+});
+
+test("only the planner, the allocator, the scheduler and the dispatcher write a service's tasks", () => {
+  const writers = /^(deciding\/(plan|orchestrator|allocator|scheduler)|serving\/dispatcher)\//;
+  const others = filesWith(/\.(update|remove)\(\s*"task"|\bendTask\b/).filter((file) => !writers.test(file));
+  assert.deepEqual(others, ["serving/server/attachment-api.ts"]);
 });

@@ -16,6 +16,10 @@ export const isOver = (task: Task): boolean => stateOf(task) > TaskState.RUNNING
 /** Whether the task is assigned to a node and not terminal. */
 export const isOnNode = (task: Task): boolean => stateOf(task) >= TaskState.ASSIGNED && !isOver(task);
 
+/** Whether the task is on a node, where it is to run but does not yet. */
+export const awaitsStart = (task: Task): boolean =>
+  isDesiredRunning(task) && isOnNode(task) && stateOf(task) < TaskState.RUNNING;
+
 /** Whether the scheduler or the allocator has tried the task and turned it down. */
 export const isRefused = (task: Task): boolean => stateOf(task) < TaskState.ASSIGNED && Boolean(task.status?.err);
 

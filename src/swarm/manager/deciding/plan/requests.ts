@@ -1,22 +1,24 @@
 /**
- * Lets other parts of the manager stop, replace and start tasks within their own transaction, by the planner's rules.
+ * Lets other parts of the manager stop, replace, start and amend tasks by the planner's rules. A request takes effect in the
+ * caller's transaction, so no task can start between a change of its data and the change of the task.
  */
 import { create } from "@bufbuild/protobuf";
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { type Task, type Service, TaskMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { initialHold } from "../../../specs/start-order.ts";
 import type { Transaction } from "../../../store/transaction.ts";
-import { isOver } from "../../common/tasks.ts";
+import { awaitsStart, byAge, hasStarted, isDesiredRunning, isOnNode, isOver, stateOf } from "../../common/tasks.ts";
 import { Actions } from "./actions.ts";
 import { slotHistory, nextTask } from "./tasks/next-task.ts";
 import { awaitsPrerequisites } from "./updates/prerequisites.ts";
 import { readSlot } from "./slots/read-slot.ts";
 import type { EvictionCause } from "./slots/slot.ts";
 import { type SlotStep, slotSteps, stop, creation } from "./slots/steps.ts";
-import { requestedStop, type OwnStop } from "./slots/stops.ts";
+import { endTask, type OwnStop, requestedStop } from "./slots/stops.ts";
 import { type OrchestratorInputs, tasksOfSlots } from "./inputs.ts";
 import { readSlots } from "./slots/scaling.ts";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { asPredecessor, writtenSources } from "../records/predecessor.ts";
 
 function applyNow(tx: Transaction, steps: readonly SlotStep[], service: Service | undefined, wall: number): void {
   const actions = new Actions(service);
@@ -73,4 +75,56 @@ export function requestMove(tx: Transaction, taskId: string, to: string, request
 export function setStopTimeout(tx: Transaction, taskId: string, stopTimeoutSeconds: number): void {
   const task = tx.get("task", taskId);
   if (task) tx.update("task", { ...task, stopTimeoutSeconds });
+}
+
+/** Ends the tasks of a node that is being removed, and will never report their end. */
+export function orphanTasksOf(tx: Transaction, nodeId: string, wall: number): void {
+  for (const task of tx.tasksOfNode(nodeId)) {
+    if (!isOver(task)) endTask(tx, task, { state: TaskState.ORPHANED, message: "node removed" }, wall);
+  }
+}
+
+export const removeOnRequest = (tx: Transaction, taskId: string): void => tx.remove("task", taskId);
+
+/** Shows a job's attempt as failed, even if it has completed. One that is on a node is stopped first. */
+export function failOnRequest(
+  tx: Transaction,
+  { task, reason, isFinal }: { readonly task: Task; readonly reason: string; readonly isFinal: boolean },
+  world: OrchestratorInputs | undefined,
+  wall: number,
+): void {
+  if (task.desiredState > TaskState.SHUTDOWN || stateOf(task) > TaskState.COMPLETE) return;
+  const failed = { ...task, noRetry: task.noRetry || isFinal };
+  const state = isOver(task) ? TaskState.FAILED : TaskState.REJECTED;
+  if (isOnNode(task)) replaceOnRequest(tx, failed, "volume move", reason, world, wall);
+  else endTask(tx, { ...failed, evictionReason: "" }, { state, err: reason }, wall);
+}
+
+/** Replaces what a node checks before it starts the task. That is too late once the task runs. */
+export function renewChecks(
+  tx: Transaction,
+  taskId: string,
+  checks: Partial<Pick<Task, "startCheck" | "requiredVolumes" | "writerCheck">>,
+): void {
+  const task = tx.get("task", taskId);
+  if (task && awaitsStart(task)) tx.update("task", { ...task, ...checks });
+}
+
+/** A task may start after its replacement has been created. Call this in the transaction that stores its status. */
+export function becomePredecessor(tx: Transaction, before: Task, task: Task): void {
+  if (hasStarted(before) || !hasStarted(task) || writtenSources(task).length === 0) return;
+  for (const next of tx.tasksOfService(task.serviceId)) {
+    if (next.slot === task.slot && next.nodeId === "" && isDesiredRunning(next) && byAge(task, next) < 0)
+      tx.update("task", { ...next, predecessor: asPredecessor(task) });
+  }
+}
+
+/** Names the anonymous volumes that a task has already, or that a task without a node is to mount. */
+export function setKeptVolumes(tx: Transaction, taskId: string, keptVolumes: Task["keptVolumes"]): void {
+  const task = tx.get("task", taskId);
+  if (task) tx.update("task", { ...task, keptVolumes });
+}
+
+export function setLateCopyWarning(tx: Transaction, task: Task, lateCopyWarning: string): void {
+  if (lateCopyWarning !== task.lateCopyWarning) tx.update("task", { ...task, lateCopyWarning });
 }

@@ -4,9 +4,13 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EvictionCause } from "../plan/slots/slot.ts";
 import { replaceOnRequest } from "../plan/requests.ts";
 import { storedInputs } from "./slot-volumes.ts";
+import type { OrchestratorInputs } from "../plan/inputs.ts";
+
+export function inputsOfTask({ serviceId }: Task, tx: Transaction, wall: number): OrchestratorInputs | undefined {
+  const service = tx.get("service", serviceId);
+  return service && storedInputs(service, tx, wall);
+}
 
 /** `reason` is shown with the task in `service ps`. */
-export function evict(tx: Transaction, task: Task, cause: EvictionCause, wall: number, reason?: string): void {
-  const service = tx.get("service", task.serviceId);
-  replaceOnRequest(tx, task, cause, reason, service && storedInputs(service, tx, wall), wall);
-}
+export const evict = (tx: Transaction, task: Task, cause: EvictionCause, wall: number, reason?: string): void =>
+  replaceOnRequest(tx, task, cause, reason, inputsOfTask(task, tx, wall), wall);

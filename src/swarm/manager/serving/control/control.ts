@@ -59,13 +59,12 @@ import { readSlots } from "../../deciding/plan/slots/scaling.ts";
 import { withSlotRecords } from "../../deciding/migrations/slots.ts";
 import { hasFailedOver } from "../../deciding/records/slot.ts";
 import { isUpdatePaused } from "../../deciding/records/update-status.ts";
-import { endTask } from "../../deciding/plan/slots/stops.ts";
 import {
   defaultEncryptionOf,
   wireguardDefaultObstacles,
   withDefaultEncryption,
 } from "../../deciding/overlay/default-encryption.ts";
-import { requestMove } from "../../deciding/plan/requests.ts";
+import { orphanTasksOf, removeOnRequest, requestMove } from "../../deciding/plan/requests.ts";
 import { previewNode, previewService } from "../../deciding/preview.ts";
 import { possibleReplacements } from "../../deciding/plan/fetching/fetch-rules.ts";
 import { planRebalance } from "../../deciding/scheduler/rebalance.ts";
@@ -251,7 +250,7 @@ export function createControl(options: ControlOptions): ControlApi {
     removeTask: (id) =>
       store.updateForUser((tx) => {
         if (!tx.get("task", id)) throw rpcError("NotFound", `task ${id} not found`);
-        tx.remove("task", id);
+        removeOnRequest(tx, id);
       }),
     rebalance: async () => {
       // The progress shows the latest rebalance, so this one must be later even if an earlier leader's clock was ahead.
@@ -325,9 +324,7 @@ function removeNode(tx: Transaction, clusterId: string, id: string, force: boole
       keyRotationsDue: rotationsDue(cluster, tx.all("network")),
     });
   }
-  for (const task of tx.tasksOfNode(id)) {
-    if (!isOver(task)) endTask(tx, task, { state: TaskState.ORPHANED, message: "node removed" }, now);
-  }
+  orphanTasksOf(tx, id, now);
   tx.remove("node", id);
   dropLeftoverPins(tx);
 }

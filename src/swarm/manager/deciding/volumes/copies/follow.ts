@@ -5,7 +5,6 @@
  */
 import { equals } from "@bufbuild/protobuf";
 import { type Node, type VolumePin, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nodeNameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
@@ -15,7 +14,7 @@ import { allPins, changePins, isHeldPin, pinAfter, placeOfPin, placeOfTask } fro
 import { evict } from "../evict.ts";
 import { stays } from "../../records/pinned.ts";
 import { pinnedSources } from "../pins/pins.ts";
-import { isDesiredRunning, isLost, isOnNode, stateOf } from "../../../common/tasks.ts";
+import { awaitsStart, isDesiredRunning, isLost, isOnNode } from "../../../common/tasks.ts";
 import { awaitedNode } from "./awaited.ts";
 
 /** A key for a volume on one node. It is equal for the pins of slots that share that volume. */
@@ -106,8 +105,7 @@ export function doubtCopies(tx: Transaction, wall: number): void {
   // Only the scheduler waits, so a task that already has a node could still start there, on an earlier copy.
   for (const task of tx.all("task")) {
     const service = tx.get("service", task.serviceId);
-    const isYetToRun = isDesiredRunning(task) && isOnNode(task) && stateOf(task) < TaskState.RUNNING;
-    if (!service || !stays(service) || !isYetToRun) continue;
+    if (!service || !stays(service) || !awaitsStart(task)) continue;
     evict(tx, task, "volume move", wall, "the managers were restored before it ran");
   }
 }

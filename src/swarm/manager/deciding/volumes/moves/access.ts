@@ -27,15 +27,15 @@ import { accessedVolumes, accessOf, isAccessTask } from "../../../../volumes/acc
 import type { NodeSurvey } from "../../../../volumes/transfers.ts";
 import { recordOf } from "../../jobs/record.ts";
 import { editPins, isHeldPin, pinRecordOf, pinsOn } from "../../records/volume.ts";
-import { evict } from "../evict.ts";
-import { endTask } from "../../plan/slots/stops.ts";
+import { inputsOfTask } from "../evict.ts";
 import { stays } from "../../records/pinned.ts";
 import { checkBeforeCopy } from "../pins/start-checks.ts";
-import { exitReason, isDesiredRunning, isLost, isOnNode, isOver, stateOf } from "../../../common/tasks.ts";
+import { exitReason, isDesiredRunning, isLost, isOver, stateOf } from "../../../common/tasks.ts";
 import { claimedVolumes, isAccessSite, pinsFollowedByJob } from "./access-site.ts";
 import { pinsForJob } from "./first-restore.ts";
 import { admitsJob, allMoves, blocksAccess, usersOf, writeMove } from "../../records/move.ts";
 import { constraintsOf, meets } from "../../records/constraints.ts";
+import { failOnRequest } from "../../plan/requests.ts";
 
 const { STOP, REPLACE } = VolumeMove_Kind;
 
@@ -162,12 +162,8 @@ export function failJob(
   reason: string,
   wall: number,
 ): void {
-  const stored = tx.get("task", jobTaskId);
-  if (!stored?.status || stored.desiredState > TaskState.SHUTDOWN || stateOf(stored) > TaskState.COMPLETE) return;
-  const task = { ...stored, noRetry: stored.noRetry || lostRestore(stored, tx) !== undefined };
-  if (isOnNode(task)) evict(tx, task, "volume move", wall, reason);
-  else {
-    const state = isOver(task) ? TaskState.FAILED : TaskState.REJECTED;
-    endTask(tx, { ...task, evictionReason: "" }, { state, err: reason }, wall);
-  }
+  const task = tx.get("task", jobTaskId);
+  if (!task?.status) return;
+  const isFinal = lostRestore(task, tx) !== undefined;
+  failOnRequest(tx, { task, reason, isFinal }, inputsOfTask(task, tx, wall), wall);
 }

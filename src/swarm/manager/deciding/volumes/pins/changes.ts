@@ -20,7 +20,6 @@ import {
 } from "../../records/volume.ts";
 import { evict } from "../evict.ts";
 import { isDesiredRunning, isJob, isOnNode, isScaledToZero, stateOf } from "../../../common/tasks.ts";
-import { becomePredecessor } from "../placement/predecessor.ts";
 import { reviewHeldTasks } from "../writers/checks.ts";
 import { recordMounts } from "../writers/mounts.ts";
 import { recordLocalDirectories, settleDirectories, withDirectories } from "./directories.ts";
@@ -45,6 +44,7 @@ import {
 import { confirmsPins, MAX_LEFTOVER_PINS, pinnedSources } from "./pins.ts";
 import { inheritPin, rememberPin } from "./remembered.ts";
 import { renewStartChecks } from "./start-checks.ts";
+import { becomePredecessor } from "../../plan/requests.ts";
 
 export function storeNewService(tx: Transaction, service: Service, wall: number): void {
   const stored = tx.create("service", withDirectories({ ...service, ...inheritPin(tx, service) }, tx));

@@ -12,6 +12,7 @@ import { endPins, knowsDatabases, pinRecordOf, pinsOfName } from "../../records/
 import { evict } from "../evict.ts";
 import { canBePinned, coveredStorage, isPinTurnedOff, replicasOf } from "../../records/pinned.ts";
 import { pinSlot } from "./pins.ts";
+import { setKeptVolumes } from "../../plan/requests.ts";
 
 /** The engine's names for anonymous volumes. A node must not make a slot mount any other volume. */
 const anonymousName = /^[0-9a-f]{64}$/;
@@ -50,7 +51,7 @@ export function keepVolumes(tx: Transaction, task: Task, before: Service, wall: 
   const keptVolumes = service.keptVolumes.filter((volume) => volume.slot === slot);
   const keeping = { ...task, keptVolumes: [...task.keptVolumes, ...added] };
   tx.update("service", service);
-  tx.update("task", keeping);
+  setKeptVolumes(tx, task.id, keeping.keptVolumes);
   dropKeptPins(tx, outdated);
   const own = pinsOfName(nameOf(service), tx).filter((pin) => pin.slot === slot);
   const sources = coveredStorage(keeping, service).flatMap(({ source }) =>
@@ -60,6 +61,6 @@ export function keepVolumes(tx: Transaction, task: Task, before: Service, wall: 
   pinSlot(tx, service, keeping, node, { provisional: false, precedes, spreads: replicasOf(service) > 1 }, sources);
   for (const next of later.filter(isDesiredRunning)) {
     if (isOnNode(next) || next.startFirst) evict(tx, next, "eviction", wall);
-    else tx.update("task", { ...next, keptVolumes });
+    else setKeptVolumes(tx, next.id, keptVolumes);
   }
 }

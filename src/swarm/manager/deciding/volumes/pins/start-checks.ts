@@ -14,7 +14,7 @@ import {
   type Task,
   type VolumePin,
 } from "#proto/docker/swarmkit/objects_pb.js";
-import { Mount_BindOptions_Propagation, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { Mount_BindOptions_Propagation } from "#proto/docker/swarmkit/types_pb.js";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
@@ -25,10 +25,11 @@ import {
   pinnableStorageOf,
   type TaskStorage,
 } from "../../../../volumes/storage.ts";
-import { isDesiredRunning, isOnNode, stateOf } from "../../../common/tasks.ts";
+import { awaitsStart } from "../../../common/tasks.ts";
 import { referenceTo } from "../copies/advice.ts";
 import { mustWriteAlone, stays } from "../../records/pinned.ts";
 import { hasEverStarted, storedPinsOf } from "./pins.ts";
+import { renewChecks } from "../../plan/requests.ts";
 
 function directoryOnNode(task: Task, node: Node, { source, mount }: TaskStorage, checkId = ""): PinnedDirectory {
   const expand = (text: string) => expandedSource({ ...task, nodeId: node.id }, text, node.description);
@@ -92,11 +93,10 @@ export function checkBeforeCopy(
  * Brings the check of assigned tasks up to date, after their service was pinned or unpinned, or their pin was reset.
  */
 export function renewStartChecks(tx: Transaction, tasks: readonly Task[]): void {
-  for (const task of tasks) {
-    if (!isDesiredRunning(task) || !isOnNode(task) || stateOf(task) === TaskState.RUNNING) continue;
+  for (const task of tasks.filter(awaitsStart)) {
     const service = tx.get("service", task.serviceId);
     const node = tx.get("node", task.nodeId);
     const startCheck = service && node && stays(service) ? startCheckFor(task, service, node, tx) : undefined;
-    if (startCheck || task.startCheck) tx.update("task", { ...task, startCheck, requiredVolumes: [] });
+    if (startCheck || task.startCheck) renewChecks(tx, task.id, { startCheck, requiredVolumes: [] });
   }
 }

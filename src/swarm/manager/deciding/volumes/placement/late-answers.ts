@@ -34,6 +34,7 @@ import { isDesiredRunning, isLost } from "../../../common/tasks.ts";
 import { changePins, pinsOfName, pinsOn } from "../../records/volume.ts";
 import { referenceTo } from "../copies/advice.ts";
 import { stays } from "../../records/pinned.ts";
+import { setLateCopyWarning } from "../../plan/requests.ts";
 
 const DEBOUNCE_MS = 1_000;
 const SEARCH_INTERVAL_MS = 15_000;
@@ -184,9 +185,7 @@ export class LateAnswers {
     }
     await this.#store.batch([...ids], (tx, id) => {
       const task = tx.get("task", id);
-      if (!task) return;
-      const warning = lateCopyWarning(task, tx);
-      if (warning !== task.lateCopyWarning) tx.update("task", { ...task, lateCopyWarning: warning });
+      if (task) setLateCopyWarning(tx, task, lateCopyWarning(task, tx));
     });
   }
 }

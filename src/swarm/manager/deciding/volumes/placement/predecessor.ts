@@ -1,7 +1,6 @@
 import type { Predecessor, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../../store/memory.ts";
-import type { Transaction } from "../../../../store/transaction.ts";
 import { isBindPath, storageName } from "../../../../volumes/storage.ts";
 import { pinRecordOf } from "../../records/volume.ts";
 import type { NodeInfo } from "../../scheduler/nodes.ts";
@@ -69,15 +68,6 @@ export function placeAfterPredecessor(
   const { placements } = placeTasks([task], all, now, [info]);
   for (const other of stopping) info.add(other);
   return placements[0];
-}
-
-/** A task may start after its replacement has been created. Call this in the transaction that stores its status. */
-export function becomePredecessor(tx: Transaction, before: Task, task: Task): void {
-  if (hasStarted(before) || !hasStarted(task) || writtenSources(task).length === 0) return;
-  for (const next of tx.tasksOfService(task.serviceId)) {
-    if (next.slot === task.slot && next.nodeId === "" && isDesiredRunning(next) && byAge(task, next) < 0)
-      tx.update("task", { ...next, predecessor: asPredecessor(task) });
-  }
 }
 
 /** A start-first successor leaves the data of the task that still serves, and not that of an earlier attempt. */

@@ -1,16 +1,16 @@
 /** The check with which a node looks for a server before a start. It covers young databases, and other names of a directory. */
 import { create, equals } from "@bufbuild/protobuf";
 import { type Service, type Task, type WriterCheck, WriterCheckSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { writtenStorage } from "../../../../volumes/storage.ts";
-import { isDesiredRunning, isJob, isOnNode, stateOf } from "../../../common/tasks.ts";
+import { awaitsStart, isJob, isOnNode } from "../../../common/tasks.ts";
 import { pinRecordOf } from "../../records/volume.ts";
 import { evict } from "../evict.ts";
 import { allowsMultipleWriters, canBePinned, coveredStorage, isPinTurnedOff } from "../../records/pinned.ts";
 import { commandServer, mountOfPin, onlyShares, slotPin } from "./servers.ts";
 import { writerWaitOn } from "./waits.ts";
+import { renewChecks } from "../../plan/requests.ts";
 
 export function writerCheckFor(task: Task, service: Service, nodeId: string, view: Reader): WriterCheck | undefined {
   if (!canBePinned(service) || isPinTurnedOff(service) || allowsMultipleWriters(service)) return undefined;
@@ -50,12 +50,11 @@ export function writerCheckFor(task: Task, service: Service, nodeId: string, vie
 export function reviewHeldTasks(tx: Transaction, nodeId: string, wall: number): void {
   for (const task of tx.tasksOfNode(nodeId)) {
     const { writerCheck: before, status } = task;
-    if (!before || !status?.held || !isDesiredRunning(task) || stateOf(task) >= TaskState.RUNNING) continue;
+    if (!before || !status?.held || !awaitsStart(task)) continue;
     const service = tx.get("service", task.serviceId);
     if (!service) continue;
     const writerCheck = writerCheckFor(task, service, nodeId, tx);
     if (!isJob(service) && writerWaitOn(nodeId, task, service, tx)) evict(tx, task, "eviction", wall);
-    else if (!writerCheck || !equals(WriterCheckSchema, before, writerCheck))
-      tx.update("task", { ...task, writerCheck });
+    else if (!writerCheck || !equals(WriterCheckSchema, before, writerCheck)) renewChecks(tx, task.id, { writerCheck });
   }
 }
