@@ -31,7 +31,26 @@ export function stateOfPin({ nodeId, displaced, vacating, provisional }: VolumeP
 
 export const isHeldPin = (pin: VolumePin): boolean => stateOfPin(pin) === "held";
 
-/** Every change of a pin's state. Each returns the pin after the event. */
+/**
+ * The states that a pin may enter from each, on its node and by leaving it. `changePins` refuses any other change. So data
+ * that a slot has used never becomes a claim, which could lapse, and a pin changes its node only with the data, or to wait for it.
+ */
+const transitions: Record<PinState, Record<"staying" | "leaving", readonly PinState[]>> = {
+  claimed: { staying: ["claimed", "bound", "vacating", "displaced"], leaving: ["bound", "held"] },
+  bound: { staying: ["bound", "vacating", "displaced"], leaving: ["bound", "held"] },
+  vacating: { staying: ["vacating", "claimed", "bound", "displaced"], leaving: ["bound", "held"] },
+  displaced: { staying: ["displaced", "claimed", "bound"], leaving: ["bound", "held"] },
+  held: { staying: ["held"], leaving: ["bound"] },
+};
+
+function checkTransition(pin: VolumePin, next: VolumePin): void {
+  const [from, to] = [stateOfPin(pin), stateOfPin(next)];
+  const isAllowed = transitions[from][pin.nodeId === next.nodeId ? "staying" : "leaving"].includes(to);
+  if (isAllowed && (pin.provisional || !next.provisional)) return;
+  throw new Error(`the ${from} pin of ${pin.source} on node '${pin.nodeId}' cannot become ${to} on '${next.nodeId}'`);
+}
+
+/** The events of a pin. Each returns the pin after the event. */
 export const pinAfter = {
   /** The operator has chosen the node of a claim, which therefore no longer lapses. */
   choice: (pin: VolumePin) => ({ ...pin, chosen: true }),
@@ -43,10 +62,14 @@ export const pinAfter = {
   vacancy: (pin: VolumePin) => ({ ...pin, vacating: true }),
   /** vacating -> claimed, bound: the node has not confirmed that. */
   occupancy: (pin: VolumePin) => ({ ...pin, vacating: false }),
-  /** bound <-> displaced: the nodes have reported their copies. */
-  reports: (pin: VolumePin, lacksCurrentCopy: boolean) => ({ ...pin, displaced: lacksCurrentCopy }),
+  /** claimed, bound, vacating -> displaced -> claimed, bound: the nodes have reported their copies. */
+  reports: (pin: VolumePin, lacksCurrentCopy: boolean) => ({
+    ...pin,
+    displaced: lacksCurrentCopy,
+    vacating: stateOfPin(pin) === "vacating" && !lacksCurrentCopy,
+  }),
   /** any -> held: `skein service release --hold`. */
-  hold: (pin: VolumePin) => ({ ...pin, nodeId: "", releasedFrom: pin.releasedFrom || pin.nodeId }),
+  hold: (pin: VolumePin) => ({ ...pin, nodeId: "", vacating: false, releasedFrom: pin.releasedFrom || pin.nodeId }),
   /** any -> bound: a move, a restore or a repin has put the data on this node. It is no start of the service. */
   arrival: (pin: VolumePin, nodeId: string, hostname: string) => ({
     ...pin,
@@ -56,6 +79,7 @@ export const pinAfter = {
     predatesService: pin.predatesService || pin.provisional,
     moved: true,
     displaced: false,
+    vacating: false,
     releasedFrom: "",
   }),
 } satisfies Record<string, (pin: VolumePin, ...details: never[]) => VolumePin>;
@@ -94,12 +118,12 @@ export const sourcesOf = (items: readonly { readonly source: string }[]): string
   ...new Set(items.map(({ source }) => source)),
 ];
 
-/** The pins in force of these volumes or paths, each one's oldest first. */
+/** The pins of these volumes or paths, each one's oldest first. Claims count even if their task is not stored yet, or has ended. */
+export const storedPinsOn = (items: readonly { readonly source: string }[], view: Reader): VolumePin[] =>
+  sourcesOf(items).flatMap((source) => pinRecordOf(source, view).pins);
+
 export const pinsOn = (items: readonly { readonly source: string }[], view: Reader): readonly VolumePin[] =>
-  inForce(
-    sourcesOf(items).flatMap((source) => pinRecordOf(source, view).pins),
-    view,
-  );
+  inForce(storedPinsOn(items, view), view);
 
 const pinsIn = memoizeList((records: readonly PinRecord[]) => records.flatMap(({ pins }) => pins));
 const byServiceIn = memoizeList((records: readonly PinRecord[]) =>
@@ -133,7 +157,7 @@ export function writePinRecord(tx: Transaction, record: PinRecord): void {
   }
 }
 
-/** Replaces the pins of these volumes or paths. `edit` gets all of them, and may return no pin of another source. */
+/** Adds and ends pins of these volumes or paths. `edit` gets all of them, and may return no pin of another source. */
 export function editPins(
   tx: Transaction,
   items: readonly { readonly source: string }[],
@@ -156,7 +180,13 @@ export function changePins(
   change: (pin: VolumePin) => VolumePin | undefined,
 ): void {
   const chosen = new Set(pins);
-  editPins(tx, pins, (stored) => stored.flatMap((pin) => (chosen.has(pin) ? (change(pin) ?? []) : pin)));
+  editPins(tx, pins, (stored) =>
+    stored.flatMap((pin) => {
+      const next = chosen.has(pin) ? change(pin) : pin;
+      if (next) checkTransition(pin, next);
+      return next ?? [];
+    }),
+  );
 }
 
 export const endPins = (tx: Transaction, pins: readonly VolumePin[]): void => changePins(tx, pins, () => undefined);

@@ -17,13 +17,13 @@ import {
   allPins,
   allPinsInForce,
   changePins,
-  editPins,
   endPins,
   pinAfter,
   pinsOfName,
   pinsOn,
   placeOfPin,
   placeOfTask,
+  storedPinsOn,
 } from "../../records/volume.ts";
 import { allows, boundBy, pinnedSources, pinsBinding, pinSlot, withPins } from "../pins/pins.ts";
 import { isDesiredRunning, isLost, isOnNode, stateOf } from "../../../common/tasks.ts";
@@ -98,7 +98,7 @@ export function repinSlot(tx: Transaction, { serviceId, slot, nodeId, force }: R
 function resetRecords(tx: Transaction, pins: readonly VolumePin[], nodeId: string): void {
   const sources = new Set(pins.map(({ source }) => source));
   const checkId = swarmId();
-  editPins(tx, pins, (stored) => stored.map((pin) => (pin.nodeId === nodeId ? { ...pin, checkId } : pin)));
+  changePins(tx, storedPinsOn(pins, tx), (pin) => (pin.nodeId === nodeId ? { ...pin, checkId } : pin));
   const users = tx.tasksOfNode(nodeId).filter((task) => pinnedSources(task).some((source) => sources.has(source)));
   renewStartChecks(tx, users);
 }

@@ -26,6 +26,7 @@ import {
   placeOfPin,
   placeOfTask,
   sourcesOf,
+  stateOfPin,
 } from "../../records/volume.ts";
 import { evict } from "../evict.ts";
 import { memberOf } from "../moves/members.ts";
@@ -60,7 +61,7 @@ function spansNodes(service: Service, view: Reader): boolean {
   return volumes.length > 1 && new Set(homes).size > 1;
 }
 
-const vacatingPins = (view: Reader): VolumePin[] => allPins(view).filter(({ vacating }) => vacating);
+const vacatingPins = (view: Reader): VolumePin[] => allPins(view).filter((pin) => stateOfPin(pin) === "vacating");
 
 /** For each slot that no node can take, the groups that it joins, oldest first. */
 function splitGroups(view: Reader): Site[][] {
@@ -98,6 +99,8 @@ const hasOtherFiles = (task: Task, service: Service): boolean =>
 function canFollow(site: Site, target: Node, view: Reader): boolean {
   const sources = sourcesOf(site.pins);
   if (sources.some(isBindPath) || allMoves(view).some((move) => blocksAccess(move, sources))) return false;
+  // The current copy of a displaced pin's data is elsewhere, and may have files.
+  if (site.pins.some((pin) => stateOfPin(pin) === "displaced")) return false;
   const isOnlyHere = (source: string) => pinRecordOf(source, view).pins.every(({ nodeId }) => nodeId === site.node.id);
   const slots = new Map(site.pins.map((pin) => [placeOfPin(pin), pin]));
   const isMember = (task: Task) => {

@@ -65,3 +65,45 @@ test("an edit cannot replace the pins of a volume that it has not read", () => {
   const tx = scratchOver(new ObjectTables());
   assert.throws(() => editPins(tx, [{ source: "a" }], () => [claim("b", "db")]), /record of b was changed/);
 });
+
+function change(pin: VolumePin, event: (pin: VolumePin) => VolumePin): VolumePin {
+  const tx = scratchOver(new ObjectTables());
+  editPins(tx, [pin], () => [pin]);
+  changePins(tx, [pin], event);
+  return pinsOfName(pin.serviceName, tx)[0] ?? assert.fail("the pin has ended");
+}
+
+test("no sequence of events is refused, and a pin that is no longer vacating does not return to it", () => {
+  const events: ((pin: VolumePin) => VolumePin)[] = [
+    pinAfter.choice,
+    pinAfter.start,
+    pinAfter.adoption,
+    (pin) => (["claimed", "bound"].includes(stateOfPin(pin)) ? pinAfter.vacancy(pin) : pin),
+    pinAfter.occupancy,
+    (pin) => pinAfter.reports(pin, true),
+    (pin) => pinAfter.reports(pin, false),
+    pinAfter.hold,
+    (pin) => pinAfter.arrival(pin, "n1", "one"),
+    (pin) => pinAfter.arrival(pin, "n2", "two"),
+  ];
+  const reached = new Map([["", claim("data", "db")]]);
+  for (const pin of reached.values()) {
+    assert.equal(pin.vacating, stateOfPin(pin) === "vacating");
+    for (const next of events.map((event) => change(pin, event)))
+      reached.getOrInsert([next.nodeId, next.provisional, next.displaced, next.vacating].join(), next);
+  }
+  assert.equal(new Set(reached.values().map(stateOfPin)).size, 5);
+});
+
+test("a change that is not in the table of transitions is refused", () => {
+  const bound = pinAfter.start(claim("data", "db"));
+  const refused: [VolumePin, Partial<VolumePin>][] = [
+    [bound, { provisional: true }],
+    [pinAfter.vacancy(bound), { vacating: false, provisional: true }],
+    [bound, { nodeId: "n2", displaced: true }],
+    [claim("data", "db"), { nodeId: "n2" }],
+    [pinAfter.reports(bound, true), { displaced: false, vacating: true }],
+    [pinAfter.hold(bound), { nodeId: "n1", vacating: true }],
+  ];
+  for (const [pin, fields] of refused) assert.throws(() => change(pin, () => ({ ...pin, ...fields })), /cannot become/);
+});
