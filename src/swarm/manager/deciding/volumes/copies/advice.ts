@@ -3,17 +3,20 @@
  * module is pure.
  */
 import type { Node, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import { nodeNameOf } from "../../../../status/names.ts";
+import { nodeNameOf, nodeReference } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { isGone, type KnownCopies, reportsCopies } from "../../../../volumes/copies.ts";
 import { storageName } from "../../../../volumes/storage.ts";
 import { isLost } from "../../../common/tasks.ts";
 import { shellWord } from "../../../../../base/quoting.ts";
 
-/** The node's host name, or its ID if the name is ambiguous, as it often is after a host was cloned or has rejoined. */
-export function referenceTo(node: Node, view: Reader): string {
-  const name = nodeNameOf(node);
-  return view.all("node").some((other) => other.id !== node.id && nodeNameOf(other) === name) ? node.id : name;
+/** The node's name, or its ID if the name is ambiguous, as it often is after a host was cloned or has rejoined. */
+export const referenceTo = (node: Node, view: Reader): string =>
+  nodeReference(node.id, nodeNameOf(node), view.all("node"));
+
+/** Likewise for a pin's node, which may have been removed. */
+export function referenceToNodeOf({ nodeId, hostname }: VolumePin, view: Reader): string {
+  return nodeReference(nodeId, nodeNameOf(view.get("node", nodeId)) || hostname || nodeId, view.all("node"));
 }
 
 /** What the operator can do to start the pin's slot. Undefined if there is nothing to do but wait for its node. */

@@ -97,7 +97,7 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
         .filter((path) => isBindPath(path) && isFirm(member, path))
         .map((path) => {
           const reason = `${memberLabel(member)} writes to the bind mount ${path}: only volumes can be moved`;
-          const { advice, commands } = convertBind(member, path, source, pins);
+          const { advice, commands } = convertBind(member, path, source, view);
           return refusal(`${reason}${advice}`, ...commands);
         }),
     ),
@@ -226,7 +226,7 @@ export function targetRefusals(
     const pipeline = new FilterPipeline(member.next, nodes.all());
     if (!pipeline.check(info)) {
       const why = pipeline.explain().replace(/^no suitable node \((.*?)( on 1 node)?\)/, "$1");
-      const commands = placementRemedies(member.service, target);
+      const commands = placementRemedies(member.service, target, view);
       const advice = placementAdvice(member.service, commands);
       refusals.push(refusal(`${memberLabel(member)} cannot run on ${name}: ${why}${advice}`, ...commands));
     } else if (!isJob(member.service) && member.tasks.some(isDesiredRunning)) {

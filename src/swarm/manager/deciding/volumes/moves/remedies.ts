@@ -1,19 +1,22 @@
 /** Builds the commands that are suggested to the operator when a volume move is refused. This module is pure. */
 import { posix } from "node:path";
-import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { composeAdvice, isComposeService } from "../../../../specs/compose-services.ts";
-import { nameOf, nodeNameOf } from "../../../../status/names.ts";
+import { nameOf } from "../../../../status/names.ts";
 import { nodeStorageOf } from "../../../../volumes/storage.ts";
 import { meets, parseConstraints } from "../../records/constraints.ts";
 import { shellWord } from "../../../../../base/quoting.ts";
 import type { Member } from "./members.ts";
+import { referenceTo } from "../copies/advice.ts";
+import type { Reader } from "../../../../store/memory.ts";
+import { pinsOn } from "../../records/volume.ts";
 
 export const pinCommandLine = (service: Service): string => `skein service pin ${nameOf(service)}`;
 
 /** The commands that make the scheduler accept `node` for the service. Removing a constraint restarts no task. */
-export function placementRemedies(service: Service, node: Node): string[] {
-  const name = shellWord(nodeNameOf(node));
+export function placementRemedies(service: Service, node: Node, view: Reader): string[] {
+  const name = shellWord(referenceTo(node, view));
   const unmet = (service.spec?.task?.placement?.constraints ?? []).filter(
     (constraint) => !meets(node, parseConstraints([constraint])),
   );
@@ -37,14 +40,13 @@ export const placementAdvice = (service: Service, commands: readonly string[]): 
     : "";
 
 /** A name that no pin has, and that the conversion of the task's other bind mounts does not use either. */
-function convertedName(service: Service, task: Task, path: string, pins: readonly VolumePin[]): string {
+function convertedName(service: Service, task: Task, path: string, view: Reader): string {
   const hasNamesake = nodeStorageOf(task).some(
     ({ source }) => source !== path && posix.basename(source) === posix.basename(path),
   );
   const base = `${nameOf(service)}_${(hasNamesake ? path.slice(1) : posix.basename(path)).replace(/[^\w.-]/g, "_")}`;
-  const taken = new Set(pins.map(({ source }) => source));
   let name = base;
-  for (let number = 2; taken.has(name); number++) name = `${base}_${number}`;
+  for (let number = 2; pinsOn([{ source: name }], view).length > 0; number++) name = `${base}_${number}`;
   return name;
 }
 
@@ -58,7 +60,7 @@ export function convertBind(
   { service, next }: Member,
   path: string,
   node: Node | undefined,
-  pins: readonly VolumePin[],
+  view: Reader,
 ): { advice: string; commands: string[] } {
   const mode = service.spec?.mode;
   const target = nodeStorageOf(next).find(({ source }) => source === path)?.mount.target;
@@ -67,10 +69,10 @@ export function convertBind(
     return { advice: isComposeService(service) ? advice : "", commands: [] };
   }
   const name = nameOf(service);
-  const volume = convertedName(service, next, path, pins);
+  const volume = convertedName(service, next, path, view);
   const mount = shellWord(`type=volume,src=${volume},dst=${target}`);
   const constraint = `node.id==${node.id}`;
-  const onNode = `  # on ${shellWord(nodeNameOf(node))}`;
+  const onNode = `  # on ${shellWord(referenceTo(node, view))}`;
   const copy = [
     `docker service scale ${name}=0`,
     `docker ps -q --filter label=com.docker.swarm.service.id=${service.id} | xargs -r docker wait${onNode}`,

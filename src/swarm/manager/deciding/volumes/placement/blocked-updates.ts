@@ -14,6 +14,7 @@ import { modelTask, stays } from "../../records/pinned.ts";
 import { separationWait } from "../writers/replicas.ts";
 import { writerWait } from "../writers/waits.ts";
 import { bindingOf } from "./binding.ts";
+import { referenceToNodeOf } from "../copies/advice.ts";
 
 export function awaitedNodesText(bound: readonly VolumePin[][], view: Reader): string {
   const byNode = Map.groupBy(bound.flat(), ({ nodeId }) => nodeId);
@@ -36,7 +37,9 @@ export function splitDataWait(bound: readonly VolumePin[][], name: string, view:
   );
   const staying = pins.find(({ nodeId }) => nodeId !== moving?.nodeId);
   const move =
-    moving && staying && `skein service move ${moving.serviceName}.${moving.slot} ${shellWord(staying.hostname)}`;
+    moving &&
+    staying &&
+    `skein service move ${moving.serviceName}.${moving.slot} ${shellWord(referenceToNodeOf(staying, view))}`;
   const advice = [
     move && `To bring them together, run '${move}'`,
     pins.some(({ serviceName }) => serviceName === name) &&

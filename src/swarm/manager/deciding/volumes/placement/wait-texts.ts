@@ -8,7 +8,7 @@ import { isBindPath, storageName } from "../../../../volumes/storage.ts";
 import { isHeldPin, stateOfPin } from "../../records/volume.ts";
 import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { isInvalid, isLost } from "../../../common/tasks.ts";
-import { adviceFor } from "../copies/advice.ts";
+import { adviceFor, referenceToNodeOf } from "../copies/advice.ts";
 import { heldText } from "./access-placement.ts";
 import { awaitedNodesText, splitDataWait } from "./blocked-updates.ts";
 
@@ -46,7 +46,7 @@ export function pinWaitText(
   if (split) return split;
   const lost = bound.flat().find(({ nodeId }) => isLost(view.get("node", nodeId)));
   if (lost)
-    return `${waiting}; if that node is lost, run 'skein hosts remove ${shellWord(lost.hostname || lost.nodeId)} --lost'`;
+    return `${waiting}; if that node is lost, run 'skein hosts remove ${shellWord(referenceToNodeOf(lost, view))} --lost'`;
   const move = bound.flat().some(({ source }) => isBindPath(source))
     ? ""
     : `, or run 'skein service move ${name}.${slot}'`;
