@@ -14,7 +14,7 @@ import { otherVolumeWarnings } from "./start-warnings.ts";
 
 function viewOf(name: string, service: Service | undefined, control: ControlApi, warnings: string[]): ServicePinView {
   if (!service || !stays(service)) return { service: name, pinnedBy: [], pins: [], warnings };
-  const pins = pinsOfService({ service, pins: () => control.pins(), node: (id) => control.node(id) });
+  const pins = pinsOfService({ service, pins: () => control.pins(name), node: (id) => control.node(id) });
   return {
     service: name,
     pinnedBy: pinnedBy(service),
@@ -30,7 +30,8 @@ export function servicePinRoutes(api: SwarmApi): ApiRoute[] {
     // declares that several tasks may write to them at once.
     swarmRoute("POST", "/skein/v1/services/:id/pin", async ({ params, query }) => {
       const control = controlOf(api);
-      const before = { service: findService(control, params.id), pins: control.pins() };
+      const stored = findService(control, params.id);
+      const before = { service: stored, pins: control.pins(nameOf(stored)) };
       const multipleWriters = query.bool("multipleWriters");
       const service = await control.pinService(before.service.id, multipleWriters);
       const view = viewOf(nameOf(service), service, control, dataWarnings(before, service, control));
@@ -51,7 +52,7 @@ export function servicePinRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("POST", "/skein/v1/services/:id/unpin", async ({ params }) => {
       const control = controlOf(api);
       const isRemoved =
-        isRemovedPinned(params.id, control.cluster(), control.pins()) && !control.named("service", params.id);
+        isRemovedPinned(params.id, control.cluster(), control.pins(params.id)) && !control.named("service", params.id);
       const id = isRemoved ? params.id : findService(control, params.id).id;
       await control.unpinService(id);
       const service = control.service(id);

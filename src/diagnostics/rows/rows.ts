@@ -40,7 +40,7 @@ export interface SwarmRows {
   readonly node: (id: string) => Node | undefined;
   readonly network: (id: string) => Network | undefined;
   readonly nodes: () => readonly Node[];
-  readonly volumes: () => VolumeRecords;
+  readonly volumes: (serviceName: string) => VolumeRecords;
   readonly now: number;
 }
 
@@ -109,7 +109,7 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
   const { RunningTasks: running = 0, DesiredTasks: wanted = 0, CompletedTasks = 0 } = counts ?? {};
   const mode = modes[service.spec?.mode.case ?? "replicated"];
   const job = isJob(service)
-    ? jobView(service, { tasks, nodes: lookups.nodes(), moves: lookups.volumes().moves })
+    ? jobView(service, { tasks, nodes: lookups.nodes(), moves: lookups.volumes(nameOf(service)).moves })
     : undefined;
   const data = serviceData(service, tasks, lookups);
   const troubled = troubledTasks(service, tasks);

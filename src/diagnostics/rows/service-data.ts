@@ -14,7 +14,7 @@ import { stays } from "../../swarm/manager/deciding/records/pinned.ts";
 import { isDesiredRunning, isJob, isLost, isRefused } from "../../swarm/manager/common/tasks.ts";
 import { isUnderWay } from "../../swarm/manager/deciding/records/move.ts";
 import { isHeldPin } from "../../swarm/manager/deciding/records/volume.ts";
-import { nodeNameOf, nodeReference } from "../../swarm/status/names.ts";
+import { nameOf, nodeNameOf, nodeReference } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { ownsItsVolumes } from "../../swarm/volumes/stateful-slots.ts";
 import { anonymousPaths, isStateful } from "../../swarm/volumes/storage.ts";
@@ -22,21 +22,29 @@ import type { DataWaitRow, ServiceRow } from "./types.ts";
 
 export type VolumeRecords = { readonly moves: readonly VolumeMove[]; readonly pins: readonly VolumePin[] };
 
-export const volumeRecordsOf = (control: Pick<ControlApi, "cluster" | "pins">): VolumeRecords => ({
+/** With a name, the pins are only those of that service. */
+export const volumeRecordsOf = (
+  control: Pick<ControlApi, "cluster" | "pins">,
+  serviceName?: string,
+): VolumeRecords => ({
   moves: control.cluster().volumeMoves,
-  pins: control.pins(),
+  pins: control.pins(serviceName),
 });
 
 export function serviceData(
   service: Service,
   tasks: readonly Task[],
-  lookups: { node(id: string): Node | undefined; nodes(): readonly Node[]; volumes(): VolumeRecords },
+  lookups: {
+    node(id: string): Node | undefined;
+    nodes(): readonly Node[];
+    volumes(serviceName: string): VolumeRecords;
+  },
 ): Pick<ServiceRow, "data" | "dataWait" | "anonymousPaths"> {
   if (!stays(service)) {
     const hasState = tasks.some((task) => isDesiredRunning(task) && isStateful(task)) && ownsItsVolumes(service);
     return hasState ? { data: "unpinned" } : {};
   }
-  const { moves, pins } = lookups.volumes();
+  const { moves, pins } = lookups.volumes(nameOf(service));
   const world = { service, moves, pins: () => pins, node: lookups.node, nodes: lookups.nodes };
   const waits = isJob(service) ? [] : tasks.filter(isDesiredRunning).flatMap((task) => waitOf(task, world) ?? []);
   // A slot that is down matters more than one whose update waits.

@@ -41,7 +41,7 @@ function lookupsOf({ control }: Swarm, now: number): SwarmRows {
     node: (id) => control.node(id),
     network: (id) => control.network(id),
     nodes: () => control.nodes(),
-    volumes: () => volumeRecordsOf(control),
+    volumes: (name) => volumeRecordsOf(control, name),
     now,
   };
 }

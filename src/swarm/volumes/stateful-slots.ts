@@ -29,6 +29,7 @@ import {
   type TaskStorage,
 } from "./storage.ts";
 import type { OldCopyList } from "./transfers.ts";
+import { memoize } from "../../base/collections/memo.ts";
 
 type Swarm = Pick<ControlApi, "pins" | "node" | "nodes" | "tasks">;
 
@@ -188,6 +189,8 @@ function pinState(pin: VolumePin | undefined, isPinnable: boolean): SlotVolumeVi
   return state === "held" || state === "displaced" ? state : "pinned";
 }
 
+const copiesByName = memoize(({ volumeCopies }: Node) => new Map(volumeCopies.map((copy) => [copy.name, copy])));
+
 function volumeView(
   task: Task,
   storage: TaskStorage,
@@ -200,7 +203,7 @@ function volumeView(
   const source = node
     ? expandedSource({ ...task, nodeId: node.id }, storage.mount.source, node.description)
     : storage.source;
-  const identity = pin?.dataId ? pin : node?.volumeCopies.find(({ name }) => name === source);
+  const identity = pin?.dataId ? pin : node && copiesByName(node).get(source);
   const others = identity ? copies.of(identity).filter((copy) => copy.node.id !== nodeId) : [];
   // Replicas on several nodes each have a volume of this name, so old copies are matched by data ID. If either side has
   // no data ID, the name alone must do.

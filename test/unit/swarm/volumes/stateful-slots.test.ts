@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { clone, create } from "@bufbuild/protobuf";
-import { NodeSchema, type Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSchema, type Service, ServiceSchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   NodeSpec_Availability,
   NodeSpecSchema,
@@ -290,4 +290,45 @@ test("replicas with volumes of one name are distinguished by their data's identi
       "another copy of the data of db.2",
     ],
   );
+});
+
+test("listing ten times the slots reads ten times as much of the pins and of the nodes' reports", () => {
+  function reads(count: number): number {
+    let total = 0;
+    const counted = <T extends object>(object: T) =>
+      new Proxy(object, {
+        get(target, key) {
+          total++;
+          return Reflect.get(target, key);
+        },
+      });
+    const names = Array.from({ length: count }, (_, at) => `db${at}`);
+    const services = names.map((name) =>
+      create(ServiceSchema, {
+        id: name,
+        spec: { annotations: { name }, task: { runtime: { case: "container", value: { mounts: [volume(name)] } } } },
+      }),
+    );
+    const pins = names.map((name, at) =>
+      counted(
+        create(VolumePinSchema, {
+          source: name,
+          serviceName: name,
+          slot: 1n,
+          nodeId: "n1",
+          dataId: at % 2 ? name : "",
+        }),
+      ),
+    );
+    const node = create(NodeSchema, {
+      id: "n1",
+      description: { engine: { plugins: [{ type: "Feature", name: "volume-identity" }] } },
+      volumeCopies: names.map((name) => ({ name, dataId: name, generation: 1 })),
+    });
+    node.volumeCopies = node.volumeCopies.map(counted);
+    const state = { tasks: () => [], pins: () => pins, nodes: () => [node], node: () => node };
+    assert.equal(statefulSlots(state, services, []).length, count);
+    return total;
+  }
+  assert.equal(reads(500), 10 * reads(50));
 });

@@ -19,4 +19,4 @@ export { slotVolumes, storedInputs } from "./slot-volumes.ts";
 
 // The assignments and requests that nodes receive.
 export { incomingTasks } from "./moves/plan.ts";
-export { nodesWithPins, nodesWithPinsOf, pinnedResources } from "./pins/pinned-resources.ts";
+export { PinnedResourceLists } from "./pins/pinned-resources.ts";

@@ -26,7 +26,7 @@ import { sleep } from "../../../../base/time/clock.ts";
 import { REMOVAL_KEY_BYTES } from "../../../ca/removal-proof.ts";
 import { removalRefusal } from "../../../status/removal.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
-import { endDeletedVolume, nodesWithPins, nodesWithPinsOf, pinnedResources } from "../../deciding/volumes/index.ts";
+import { endDeletedVolume, PinnedResourceLists } from "../../deciding/volumes/index.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../../common/defaults.ts";
 import { endTask } from "../../deciding/plan/slots/stops.ts";
 import { concernsWireguard, wireguardHosts } from "../../deciding/overlay/wireguard.ts";
@@ -86,6 +86,7 @@ export class Dispatcher {
   readonly #claims: SessionClaims;
   readonly #budget: WriteBudget;
   readonly #records: NodeRecords;
+  readonly #pinned = new PinnedResourceLists();
   readonly #stopWatching: () => void;
   readonly #sessionFeeds = new Feeds();
   readonly #assignmentFeeds = new Feeds();
@@ -350,7 +351,7 @@ export class Dispatcher {
       networkBootstrapKeys: cluster.networkBootstrapKeys,
       RootCA: cluster.rootCa?.caCert ?? new Uint8Array(),
       wireguard: this.#wireguardHosts(),
-      pinned: pinnedResources(node, this.#store.view),
+      pinned: this.#pinned.listFor(node, this.#store.view),
       removed: this.#removals.listFor(node.id),
     });
   }
@@ -430,6 +431,8 @@ export class Dispatcher {
     else for (const nodeId of informed) for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
     for (const task of this.#portWaits.changed(changes, this.#store.view)) this.#markTask(task.nodeId, task.id);
     for (const change of changes) {
+      for (const nodeId of this.#pinned.follow(change, this.#store.view))
+        for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
       switch (change.kind) {
         case "task": {
           this.#markTask(change.object.nodeId, change.object.id);
@@ -451,16 +454,6 @@ export class Dispatcher {
               feed.mark();
             }
           }
-          for (const nodeId of nodesWithPinsOf(
-            change.object,
-            change.action === "update" ? change.old : undefined,
-            this.#store.view,
-          ))
-            for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
-          break;
-        case "pin":
-          for (const nodeId of nodesWithPins([...change.object.pins, ...(change.old?.pins ?? [])], this.#store.view))
-            for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
           break;
         case "cluster":
           this.#markAll();

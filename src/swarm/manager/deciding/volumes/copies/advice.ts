@@ -20,9 +20,10 @@ export function referenceToNodeOf({ nodeId, hostname }: VolumePin, view: Reader)
 }
 
 /** What the operator can do to start the pin's slot. Undefined if there is nothing to do but wait for its node. */
-export function adviceFor(pin: VolumePin, known: KnownCopies, view: Reader): string | undefined {
+export function adviceFor(pin: VolumePin, copies: () => KnownCopies, view: Reader): string | undefined {
   const node = view.get("node", pin.nodeId);
   if (!pin.displaced && !isLost(node)) return undefined;
+  const known = copies();
   const storage = storageName(pin.source);
   const repin = (target: string) => `'skein service repin ${pin.serviceName}.${pin.slot} ${shellWord(target)}'`;
   const others = known

@@ -3,7 +3,8 @@
  * its request (`requests.ts`) when it connects and whenever that request changes, and polls the nodes that have data.
  * Each node has at most one request in flight, so its reports arrive in order.
  */
-import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { isDeepStrictEqual } from "node:util";
+import type { Node, PinRecord, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../../../../base/errors.ts";
 import type { Logger } from "../../../../../base/log.ts";
@@ -38,6 +39,10 @@ interface Contact {
 }
 
 const isReachable = (node: Node): boolean => node.status?.state === NodeStatus_State.READY && reportsCopies(node);
+
+/** The pins without what they say of their slots' tasks, which an update changes and no request depends on. */
+const copyFacts = (record: PinRecord | undefined) =>
+  record?.pins.map((pin) => ({ ...pin, mounts: [], taskHostname: "", isLocal: false }));
 
 export class CopyTracker {
   readonly #store: ObjectStore;
@@ -78,6 +83,7 @@ export class CopyTracker {
       return;
     }
     if (kind !== "node" && kind !== "cluster" && kind !== "pin") return;
+    if (kind === "pin" && action === "update" && isDeepStrictEqual(copyFacts(old), copyFacts(object))) return;
     if (kind === "node" && action === "remove") this.#contacts.delete(object.id);
     else if (kind === "node" && object.status?.state !== old?.status?.state) this.#onNodeState(object.id);
     this.#plans = undefined;

@@ -3,7 +3,7 @@
  * module is pure.
  */
 import type { PinRecord, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { memoizeList } from "../../../../../base/collections/memo.ts";
+import { memoize, memoizeList } from "../../../../../base/collections/memo.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { isBindPath, type TaskStorage, writtenStorage } from "../../../../volumes/storage.ts";
@@ -43,28 +43,35 @@ export function readerFacts(service: Service): string {
   return JSON.stringify([nameOf(service), canBePinned(service), storage.map(sourcesOf)]);
 }
 
+const writtenBy = memoize(
+  (service: Service) => new Set(canBePinned(service) ? sourcesOf(writtenStorage(modelTask(service))) : []),
+);
+
+/** The plain volumes of a service that writes to none. */
+const readBy = memoize((service: Service): string[] => {
+  const task = modelTask(service);
+  return canBePinned(service) && !writesPlainVolume(task, service) ? sourcesOf(plainVolumes(task, service)) : [];
+});
+
 /**
  * Returns the services whose `readsPinnedVolume` is out of date, with the right value. A volume whose writer was removed
  * still counts, because its data is where the pins say.
  */
 export function changedReaders(services: readonly Service[], view: Reader): Service[] {
+  const read = new Set(services.flatMap(readBy));
   const writers = Map.groupBy(
-    services
-      .filter(canBePinned)
-      .flatMap((service) => writtenStorage(modelTask(service)).map(({ source }) => ({ source, service }))),
+    services.flatMap((service) => [...writtenBy(service).intersection(read)].map((source) => ({ source, service }))),
     ({ source }) => source,
   );
   const wasWritten = ({ pins, writers: listed }: PinRecord) =>
     listed.length > 0 || pins.some((pin) => pin.mounts.length > 0 || !view.byName("service", pin.serviceName));
-  const isPinned = ({ source }: TaskStorage) =>
+  const isPinned = (source: string) =>
     writers
       .get(source)
       ?.some(({ service }) => coveredStorage(modelTask(service), service).some((own) => own.source === source)) ??
     wasWritten(pinRecordOf(source, view));
   return services.flatMap((service) => {
-    const task = modelTask(service);
-    const readsPinnedVolume =
-      canBePinned(service) && !writesPlainVolume(task, service) && plainVolumes(task, service).some(isPinned);
+    const readsPinnedVolume = readBy(service).some(isPinned);
     return readsPinnedVolume === service.readsPinnedVolume ? [] : { ...service, readsPinnedVolume };
   });
 }

@@ -5,9 +5,9 @@
 import { isDeepStrictEqual } from "node:util";
 import { create, toJsonString } from "@bufbuild/protobuf";
 import { type PinnedResources, PinnedResourcesSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import type { Node, PinnedDirectory, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { memoize, memoizeLast } from "../../../../../base/collections/memo.ts";
+import { memoizeLast } from "../../../../../base/collections/memo.ts";
 import { containerOf } from "../../../../specs/image-pin.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
@@ -17,26 +17,22 @@ import { isUpdatePaused, isUpdateUnderWay } from "../../records/update-status.ts
 import { isDesiredRunning, isLost } from "../../../common/tasks.ts";
 import { allMoves, isUnderWay } from "../../records/move.ts";
 import { keptVolumesOf, modelTask, needsSingleWriter, stays } from "../../records/pinned.ts";
-import { allPins, pinsOfName } from "../../records/volume.ts";
+import { allPins, pinsOfName, storedPinsOn } from "../../records/volume.ts";
 import { pinnedDirectories } from "./start-checks.ts";
+import type { StoreChange } from "../../../../store/store.ts";
 
-const indexOf = memoize((pins: readonly VolumePin[]) => ({
-  byNode: Map.groupBy(pins, ({ nodeId, releasedFrom }) => nodeId || releasedFrom),
-  byHostname: Map.groupBy(pins, ({ hostname }) => hostname),
-}));
+const takesAlong = (move: VolumeMove, { nodeId, source }: VolumePin): boolean =>
+  isUnderWay(move) && move.sourceNodeId === nodeId && move.volumes.includes(source);
 
-/**
- * The node's pins, plus those that may soon be its own: through a volume move, or because it has rejoined under a new
- * ID.
- */
-function pinsFor(node: Node, view: Reader): VolumePin[] {
-  const { byNode, byHostname } = indexOf(allPins(view));
-  const incoming = allMoves(view)
-    .filter((move) => isUnderWay(move) && move.targetNodeId === node.id)
-    .flatMap((move) => (byNode.get(move.sourceNodeId) ?? []).filter(({ source }) => move.volumes.includes(source)));
-  const namesakes = byHostname.get(node.description?.hostname ?? "") ?? [];
-  const former = namesakes.filter(({ nodeId }) => isLost(view.get("node", nodeId)));
-  return [...(byNode.get(node.id) ?? []), ...incoming, ...former];
+/** The node's pins, and those that may soon be its own: through a volume move, or because it has rejoined under a new ID. */
+function pinsFor({ id, description }: Node, pins: readonly VolumePin[], view: Reader): VolumePin[] {
+  const incoming = allMoves(view).filter(({ targetNodeId }) => targetNodeId === id);
+  return pins.filter(
+    (pin) =>
+      (pin.nodeId || pin.releasedFrom) === id ||
+      (pin.hostname === (description?.hostname ?? "") && isLost(view.get("node", pin.nodeId))) ||
+      incoming.some((move) => takesAlong(move, pin)),
+  );
 }
 
 /** The names of a pin's volume on the task's node. The pin's own name lacks the template values that come from the node. */
@@ -61,39 +57,34 @@ const imagesOf = memoizeLast((service: Service, view: Reader): ContainerSpec[] =
     .map(({ image, imagePin, registryImage }) => create(ContainerSpecSchema, { image, imagePin, registryImage }));
 });
 
-export function pinnedResources(node: Node, view: Reader): PinnedResources {
-  const volumes = new Set<string>();
-  const services = new Set<Service>();
-  const directories = new Map<string, PinnedDirectory>();
-  const pins = pinsFor(node, view);
-  const bySource = Map.groupBy(pins, ({ source }) => source);
-  for (const own of Map.groupBy(pins, ({ serviceName, slot }) => `${serviceName}.${slot}`).values()) {
-    const service = view.byName("service", own[0]?.serviceName ?? "");
-    if (!service || !stays(service)) continue;
-    services.add(service);
-    const task = { ...modelTask(service), nodeId: node.id, slot: own[0]?.slot ?? 0n };
-    for (const name of own.flatMap((pin) => namesOn(node, pin, task))) volumes.add(name);
-    const shared = own.flatMap(({ source }) => bySource.get(source) ?? []);
-    for (const directory of pinnedDirectories(task, node, shared)) directories.set(directory.source, directory);
-  }
-  const images = [...services].flatMap((service) => imagesOf(service, view));
-  return create(PinnedResourcesSchema, {
-    volumes: [...volumes],
-    images,
-    directories: [...directories.values()],
-    services: [...services].map((service) => ({ id: service.id, needsSingleWriter: needsSingleWriter(service) })),
+function resourcesOf(name: string, node: Node, view: Reader): PinnedResources | undefined {
+  const service = view.byName("service", name);
+  if (!service || !stays(service)) return undefined;
+  const pins = pinsFor(node, pinsOfName(name, view), view);
+  if (pins.length === 0) return undefined;
+  const shared = Map.groupBy(
+    storedPinsOn(pins, view).filter(({ nodeId }) => nodeId === node.id),
+    ({ source }) => source,
+  );
+  const resources = create(PinnedResourcesSchema, {
+    images: imagesOf(service, view),
+    services: [{ id: service.id, needsSingleWriter: needsSingleWriter(service) }],
   });
+  for (const [slot, own] of Map.groupBy(pins, (pin) => pin.slot)) {
+    const task = { ...modelTask(service), nodeId: node.id, slot };
+    resources.volumes.push(...own.flatMap((pin) => namesOn(node, pin, task)));
+    resources.directories.push(
+      ...pinnedDirectories(
+        task,
+        node,
+        own.flatMap(({ source }) => shared.get(source)?.[0] ?? []),
+      ),
+    );
+  }
+  return resources;
 }
 
-/** The nodes whose resources may differ after a change of these pins. */
-export function nodesWithPins(pins: readonly VolumePin[], view: Reader): string[] {
-  const names = new Set(pins.flatMap(({ nodeId, releasedFrom, hostname }) => [nodeId || releasedFrom, hostname]));
-  return view
-    .all("node")
-    .flatMap(({ id, description }) => (names.has(id) || names.has(description?.hostname ?? id) ? id : []));
-}
-
-/** All that `pinnedResources` needs of a service. */
+/** All that `resourcesOf` needs of a service. */
 function resourceFacts(service: Service, view: Reader) {
   const mounts = mountsOf(modelTask(service));
   const hasTemplate = mounts.some((mount) => (mount.source + deviceOf(mount)).includes("{{"));
@@ -102,10 +93,60 @@ function resourceFacts(service: Service, view: Reader) {
   return [names, mounts, keptVolumesOf(service), stays(service), needsSingleWriter(service), images];
 }
 
-/** The nodes whose resources may differ after a service was created, changed from `old`, or removed. */
-export function nodesWithPinsOf(service: Service, old: Service | undefined, view: Reader): string[] {
-  const pins = pinsOfName(nameOf(service), view);
-  if (pins.length === 0 || (old && isDeepStrictEqual(resourceFacts(old, view), resourceFacts(service, view))))
-    return [];
-  return nodesWithPins(pins, view);
+/** The pins whose resources may differ after the change. */
+function pinsChangedBy({ kind, action, object, old }: StoreChange, view: Reader): readonly VolumePin[] {
+  if (kind === "pin") return [...object.pins, ...(old?.pins ?? [])];
+  if (kind !== "service") return [];
+  const pins = [...new Set([object, old ?? object].map(nameOf))].flatMap((name) => pinsOfName(name, view));
+  const mayBeSame = pins.length > 0 && action === "update" && old;
+  return mayBeSame && isDeepStrictEqual(resourceFacts(old, view), resourceFacts(object, view)) ? [] : pins;
+}
+
+/** Whether the change may alter which pins are for a node, or how the node names their volumes. */
+const changesAllLists = ({ kind, action, object, old }: StoreChange): boolean =>
+  kind === "cluster" ||
+  (kind === "node" &&
+    (action !== "update" || isLost(old) !== isLost(object) || old?.description !== object.description));
+
+/** Keeps each service's part of each node's list, so that a change reads only the pins of the services that it concerns. */
+export class PinnedResourceLists {
+  /** By node ID and service name. A part is undefined while it is out of date. */
+  readonly #parts = new Map<string, Map<string, PinnedResources | undefined>>();
+
+  /** Call this for every change. Returns the nodes whose list a change of a pin or a service may have altered. */
+  follow(change: StoreChange, view: Reader): string[] {
+    if (changesAllLists(change)) this.#parts.clear();
+    const pins = pinsChangedBy(change, view);
+    if (pins.length === 0) return [];
+    const targets = allMoves(view).flatMap((move) =>
+      pins.some((pin) => takesAlong(move, pin)) ? move.targetNodeId : [],
+    );
+    const homes = pins.flatMap(({ nodeId, releasedFrom, hostname }) => [nodeId || releasedFrom, hostname]);
+    const references = new Set([...homes, ...targets]);
+    const nodes = view
+      .all("node")
+      .filter(({ id, description }) => references.has(id) || references.has(description?.hostname ?? id));
+    const names = new Set(pins.map(({ serviceName }) => serviceName));
+    for (const { id } of nodes) for (const name of names) this.#parts.get(id)?.set(name, undefined);
+    return nodes.map(({ id }) => id);
+  }
+
+  listFor(node: Node, view: Reader): PinnedResources {
+    const parts = this.#parts.getOrInsertComputed(node.id, () => {
+      const pins = pinsFor(node, allPins(view), view);
+      return new Map(pins.map(({ serviceName }) => [serviceName, undefined]));
+    });
+    const all = [...parts].flatMap(([name, known]) => {
+      const part = known ?? resourcesOf(name, node, view);
+      if (part) parts.set(name, part);
+      else parts.delete(name);
+      return part ?? [];
+    });
+    return create(PinnedResourcesSchema, {
+      volumes: [...new Set(all.flatMap(({ volumes }) => volumes))],
+      images: all.flatMap(({ images }) => images),
+      directories: [...new Map(all.flatMap(({ directories }) => directories).map((it) => [it.source, it])).values()],
+      services: all.flatMap(({ services }) => services),
+    });
+  }
 }

@@ -9,7 +9,7 @@ import type { Logger } from "../../../../../base/log.ts";
 import type { Clock } from "../../../../../base/time/clock.ts";
 import { hasFeature } from "../../../../specs/features.ts";
 import type { Reader } from "../../../../store/memory.ts";
-import type { ObjectStore } from "../../../../store/store.ts";
+import type { ObjectStore, StoreChange } from "../../../../store/store.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { anonymousPaths, isBindPath } from "../../../../volumes/storage.ts";
 import { type NodeCallers, searchVolumes } from "../../../../volumes/volume-search.ts";
@@ -39,6 +39,7 @@ import { pinnedSources } from "../pins/pins.ts";
 import { withGroup } from "../pins/release.ts";
 import { separatesReplicas } from "../writers/replicas.ts";
 import { bindingOf } from "./binding.ts";
+import { memoize } from "../../../../../base/collections/memo.ts";
 
 const DEBOUNCE_MS = 500;
 const RETRY_MS = 2_000;
@@ -139,13 +140,31 @@ function vacate(tx: Transaction, empty: ReadonlySet<string>, wall: number): void
   }
 }
 
+const mountedSources = memoize((service: Service) => new Set(pinnedSources(modelTask(service))));
+
+/** While there are groups to join, any member's spec or pin may allow that. Otherwise only the changed services are read. */
+function mayChangeSplits(changes: readonly StoreChange[], hasSplits: boolean, view: Reader): boolean {
+  const sources = new Set<string>();
+  const serviceIds = new Set<string>();
+  for (const { kind, action, object, old } of changes) {
+    if ((kind === "node" || kind === "cluster") && allPins(view).length > 1) return true;
+    if (kind === "pin") sources.add(object.source);
+    else if (kind === "service" && object.spec !== old?.spec) serviceIds.add(object.id);
+    else if (kind === "task" && action === "create" && !hasSplits) serviceIds.add(object.serviceId);
+  }
+  if (hasSplits) return sources.size + serviceIds.size > 0;
+  const users = sources.size > 0 ? view.all("service").filter((it) => !mountedSources(it).isDisjointFrom(sources)) : [];
+  const changed = [...serviceIds].flatMap((id) => view.get("service", id) ?? []);
+  return [...changed, ...users].some((service) => spansNodes(service, view));
+}
+
 export class EmptyGroups {
   readonly #store: ObjectStore;
   readonly #clock: Clock;
   readonly #callers: NodeCallers;
   readonly #loop: ReconcileLoop;
   readonly #stopWatching: () => void;
-  /** Whether the last pass found groups to join. Then the change of any member's spec may allow that. */
+  /** Whether the last pass found groups to join. */
   #hasSplits = false;
 
   constructor(store: ObjectStore, clock: Clock, log: Logger, callers: NodeCallers) {
@@ -155,12 +174,7 @@ export class EmptyGroups {
     const work = () => (vacatingPins(store.view).length > 0 ? this.#finish() : this.#begin());
     this.#loop = new ReconcileLoop({ name: "joining empty volumes", clock, log, debounceMs: DEBOUNCE_MS, work });
     this.#stopWatching = store.onCommit((changes) => {
-      const isRelevant = changes.some(({ kind, object, old }) =>
-        kind === "service"
-          ? object.spec !== old?.spec && (this.#hasSplits || spansNodes(object, store.view))
-          : kind === "pin" || (["node", "cluster"].includes(kind) && allPins(store.view).length > 1),
-      );
-      if (isRelevant) this.#loop.mark();
+      if (mayChangeSplits(changes, this.#hasSplits, store.view)) this.#loop.mark();
     });
     if (allPins(store.view).length > 0) this.#loop.mark();
   }

@@ -5,11 +5,11 @@
 import type { Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
-import { allPins, pinsOfName } from "../../records/volume.ts";
+import { pinsOfName } from "../../records/volume.ts";
 import { hostPorts, type NodeSet } from "../../scheduler/nodes.ts";
 import { placeTasks } from "../../scheduler/place.ts";
-import { isDesiredRunning, isJob } from "../../../common/tasks.ts";
-import { coveredStorage } from "../../records/pinned.ts";
+import { isDesiredRunning, isJob, isOnNode } from "../../../common/tasks.ts";
+import { coveredStorage, stays } from "../../records/pinned.ts";
 
 export function needsRoom(task: Task): boolean {
   const { nanoCpus, memoryBytes, generic = [] } = task.spec?.resources?.reservations ?? {};
@@ -32,8 +32,8 @@ export function roomPinOf(task: Task, view: Reader): VolumePin | undefined {
  * Returns the tasks in whose names it has booked, with their nodes.
  */
 export function keepRoom(nodes: NodeSet, waiting: ReadonlySet<string>, view: Reader, now: number) {
-  const services = new Set(allPins(view).flatMap(({ serviceName }) => view.byName("service", serviceName) ?? []));
-  const tasks = [...services].flatMap(({ id }) => view.tasksOfService(id));
+  const services = view.all("service").filter((it) => stays(it) || pinsOfName(nameOf(it), view).length > 0);
+  const tasks = services.flatMap(({ id }) => view.tasksOfService(id)).filter((task) => !isOnNode(task));
   return tasks.flatMap((task) => {
     const pin = isDesiredRunning(task) && !waiting.has(task.id) && roomPinOf(task, view);
     const info = pin && nodes.get(pin.nodeId);

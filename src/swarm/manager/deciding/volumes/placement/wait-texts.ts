@@ -32,14 +32,13 @@ export function pinWaitText(
   const vacating = bound.flat().find((pin) => stateOfPin(pin) === "vacating");
   if (vacating)
     return `waiting for node ${vacating.hostname} to confirm that volume ${vacating.source} is empty, before it joins its group`;
-  const known = copies();
   const displaced = bound.flat().find((pin) => stateOfPin(pin) === "displaced");
   if (displaced) {
     const copy = `the current copy of volume ${displaced.source}, which is not on ${displaced.hostname}`;
-    return `waiting for ${copy}: ${adviceFor(displaced, known, view)}`;
+    return `waiting for ${copy}: ${adviceFor(displaced, copies, view)}`;
   }
   const waiting = awaitedNodesText(bound, view);
-  const [advice] = bound.flat().flatMap((pin) => adviceFor(pin, known, view) ?? []);
+  const [advice] = bound.flat().flatMap((pin) => adviceFor(pin, copies, view) ?? []);
   if (advice) return `${waiting}; ${advice}`;
   if (allowed.some(({ node }) => !isInvalid(node))) return `${waiting}: ${explanation}`;
   const split = allowed.length === 0 && splitDataWait(bound, name, view);

@@ -1,8 +1,9 @@
 /** The managers' part of "never two writers": failover timing, stop-first, `skein.placement.stay`, reported moves. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
+import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
-import { NodeSchema, type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Node, NodeSchema, type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   EngineDescriptionSchema,
@@ -13,7 +14,7 @@ import {
   UpdateConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../../../../src/engine/swarm/events.ts";
-import { pinnedResources } from "../../../../../../src/swarm/manager/deciding/volumes/pins/pinned-resources.ts";
+import { PinnedResourceLists } from "../../../../../../src/swarm/manager/deciding/volumes/pins/pinned-resources.ts";
 import { MAX_LEFTOVER_PINS } from "../../../../../../src/swarm/manager/deciding/volumes/pins/pins.ts";
 import { releaseSlots } from "../../../../../../src/swarm/manager/deciding/volumes/pins/release.ts";
 import { stateOf } from "../../../../../../src/swarm/manager/common/tasks.ts";
@@ -567,12 +568,45 @@ test("a node spares volumes by their names there, the image of a waiting task, a
   await world.update(db, force);
   const spared = (id: string) => {
     const node = create(NodeSchema, { id, description: { hostname: "n1" } });
-    const { volumes, images } = pinnedResources(node, world.store.view);
+    const { volumes, images } = new PinnedResourceLists().listFor(node, world.store.view);
     return [...volumes, ...new Set(images.map(({ image }) => image))];
   };
   assert.deepEqual([spared("n1"), spared("rejoined")], [["data-n1", "db:2", "db"], []]);
   await world.lose("n1", 1_000);
   assert.deepEqual(spared("rejoined"), spared("n1"));
+});
+
+test("the lists that follow the changes equal those that are made afresh", async (t) => {
+  const world = await swarm(t);
+  const lists = new PinnedResourceLists();
+  const sent = new Map<string, unknown>();
+  const listOf = (from: PinnedResourceLists, node: Node) => {
+    const { volumes, images, directories, services } = from.listFor(node, world.store.view);
+    return [volumes, images, directories, services].map((list) => new Set(list.map((item) => JSON.stringify(item))));
+  };
+  const differences: string[] = [];
+  world.store.onCommit((changes) => {
+    const { view } = world.store;
+    const marked = changes.flatMap((change) => lists.follow(change, view));
+    for (const node of view.all("node")) {
+      if (!sent.has(node.id) || marked.includes(node.id) || changes.some(({ kind }) => kind === "node"))
+        sent.set(node.id, listOf(lists, node));
+      if (!isDeepStrictEqual(sent.get(node.id), listOf(new PinnedResourceLists(), node))) differences.push(node.id);
+    }
+  });
+  const db = await world.deploy({ labels: STAY, mounts: [volume(), bind] });
+  const reader = await world.deploy({ name: "reader", mounts: [volume("data", true), volume("own")] });
+  await world.update(db, (spec) => Object.assign(spec.task?.runtime.value ?? {}, { image: "db:2" }));
+  await world.control.unpinService(reader.id);
+  await world.control.pinService(reader.id, true);
+  await world.lose(world.task(db).nodeId, 1_000);
+  await world.control.removeService(db.id);
+  await world.run(1_000);
+  assert.deepEqual(differences, []);
+  assert.deepEqual(
+    world.store.view.all("node").flatMap((node) => lists.listFor(node, world.store.view).volumes),
+    ["data", "own"],
+  );
 });
 
 test("an update that has waited for a release monitors the new task", async (t) => {
