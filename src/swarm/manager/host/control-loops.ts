@@ -20,7 +20,6 @@ import { Reaper } from "../deciding/orchestrator/reaper.ts";
 import { Forecaster } from "../deciding/scheduler/forecast.ts";
 import { Scheduler } from "../deciding/scheduler/scheduler.ts";
 import type { NodeCallers } from "../../volumes/volume-search.ts";
-import { watchHostnames } from "../deciding/volumes/pins/host-names.ts";
 import { EmptyGroups } from "../deciding/volumes/placement/empty-groups.ts";
 import { LateAnswers } from "../deciding/volumes/placement/late-answers.ts";
 import { startMigrator } from "../deciding/migrations/migrator.ts";
@@ -65,7 +64,6 @@ export function startControlLoops(
     new RestoreReconciler(store, clock, log),
     collectOneOffs(store, clock, log),
     watchEarlierReports(store, clock, log),
-    watchHostnames(store, clock, log),
     ...(callers ? [new LateAnswers(store, clock, log, callers), new EmptyGroups(store, clock, log, callers)] : []),
   ];
   return {

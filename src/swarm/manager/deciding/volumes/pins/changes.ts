@@ -61,9 +61,7 @@ export function writeService(tx: Transaction, before: Service, requested: Servic
   storeWithChecks(tx, before, after, wall);
   if ([before, after].every((service) => pinnedSources(modelTask(service)).length === 0)) return;
   if (after.readsPinnedVolume || readerFacts(before) !== readerFacts(after)) updateReaders(tx, wall);
-  const current = tx.get("service", after.id) ?? after;
-  const pinned = settleDirectories(tx, current);
-  if (pinned) recordMounts(tx, pinned, current);
+  settleDirectories(tx, tx.get("service", after.id) ?? after);
 }
 
 /** What decides how the reports of a service's tasks are recorded. */
@@ -75,6 +73,7 @@ export function recordTasksAgain(tx: Transaction, serviceId: string, wall: numbe
   const tasks = tx.tasksOfService(serviceId).filter((task) => isDesiredRunning(task) && isOnNode(task));
   for (const { id } of tasks.sort((a, b) => Number(a.slot - b.slot))) recordData(tx, id, wall);
   for (const nodeId of new Set(tasks.map((task) => task.nodeId))) reviewHeldTasks(tx, nodeId, wall);
+  recordHostnames(tx, serviceId);
 }
 
 function recordData(tx: Transaction, taskId: string, wall: number): void {
@@ -96,8 +95,7 @@ function recordData(tx: Transaction, taskId: string, wall: number): void {
     return;
   const after = withDirectories(service, tx);
   if (after !== service) tx.update("service", after);
-  const pinned = settleDirectories(tx, after);
-  if (pinned) recordMounts(tx, pinned, after);
+  settleDirectories(tx, after);
 }
 
 function storeWithChecks(tx: Transaction, before: Service, after: Service, wall: number): void {

@@ -26,6 +26,8 @@ import {
   writtenDirectories,
 } from "../../records/pinned.ts";
 import { excludesNode, hasEverStarted, pinSlot } from "./pins.ts";
+import { recordMounts } from "../writers/mounts.ts";
+import { recordHostnames } from "./host-names.ts";
 
 /** Every host has its own, and services mount them for its settings and logs. */
 export const hostDirectories = /^\/(etc|var\/log)(\/|$)/;
@@ -123,10 +125,10 @@ export function recordLocalDirectories(tx: Transaction, task: Task, service: Ser
 
 /**
  * Pins the directories that the stored service has gained where its task runs, and ends the pins that further replicas
- * have made void. Returns that task if it has new pins.
+ * have made void.
  */
-export function settleDirectories(tx: Transaction, service: Service): Task | undefined {
-  if (!pinsByDefault(service, tx)) return undefined;
+export function settleDirectories(tx: Transaction, service: Service): void {
+  if (!pinsByDefault(service, tx)) return;
   const own = pinsOfName(nameOf(service), tx);
   if (replicasOf(service) > 1) {
     const dropped = writtenDirectories(modelTask(service), service).flatMap((it) =>
@@ -139,14 +141,15 @@ export function settleDirectories(tx: Transaction, service: Service): Task | und
   }
   const task = service.localDirectories.length > 0 ? soleTask(service, tx) : undefined;
   const node = tx.get("node", task?.nodeId ?? "");
-  if (!task || !node) return undefined;
+  if (!task || !node) return;
   const isPinned = (source: string) =>
     own.some((pin) => pin.source === source && pin.slot === task.slot && pin.isLocal);
   const sources = coveredStorage(task, service).flatMap((it) =>
     isReportedLocal(task, it) && !isPinned(it.source) ? it.source : [],
   );
-  if (sources.length === 0) return undefined;
+  if (sources.length === 0) return;
   pinSlot(tx, service, task, node, { precedes: task.slot > 1n }, sources);
   recordLocalDirectories(tx, task, service);
-  return task;
+  recordMounts(tx, task, service);
+  recordHostnames(tx, service.id);
 }

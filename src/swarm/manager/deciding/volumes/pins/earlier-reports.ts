@@ -5,6 +5,7 @@ import type { ObjectStore } from "../../../../store/store.ts";
 import { ReconcileLoop } from "../../../common/loop.ts";
 import { isDesiredRunning } from "../../../common/tasks.ts";
 import { recordTasksAgain } from "./changes.ts";
+import { recordHostnames, unrecordedHostnames } from "./host-names.ts";
 
 export function watchEarlierReports(store: ObjectStore, clock: Clock, log: Logger): { close(): void } {
   const work = async () => {
@@ -14,6 +15,8 @@ export function watchEarlierReports(store: ObjectStore, clock: Clock, log: Logge
     });
     const ids = new Set(reporting.map(({ serviceId }) => serviceId));
     await store.batch([...ids], (tx, id) => recordTasksAgain(tx, id, clock.now()));
+    const unnamed = store.view.all("service").filter((service) => unrecordedHostnames(service, store.view).size > 0);
+    await store.batch(unnamed, (tx, { id }) => recordHostnames(tx, id));
   };
   const loop = new ReconcileLoop({ name: "recording databases and directories", clock, log, debounceMs: 0, work });
   const stopWatching = store.onCommit((changes) => {

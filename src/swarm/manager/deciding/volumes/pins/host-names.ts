@@ -4,17 +4,13 @@
  * not involved, so recording a name replaces no task, and no rollback forgets it.
  */
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import type { Logger } from "../../../../../base/log.ts";
-import type { Clock } from "../../../../../base/time/clock.ts";
 import { isComposeService } from "../../../../specs/compose-services.ts";
 import { isGeneratedHostname, mayInspectItself } from "../../../../specs/generated-hostname.ts";
 import { containerOf } from "../../../../specs/image-pin.ts";
 import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
-import type { ObjectStore } from "../../../../store/store.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { expandedSource, mountsOf } from "../../../../volumes/storage.ts";
-import { ReconcileLoop } from "../../../common/loop.ts";
 import { lastStarted } from "../../plan/tasks/task.ts";
 import { stays } from "../../records/pinned.ts";
 import { changePins, pinsOfName } from "../../records/volume.ts";
@@ -44,7 +40,7 @@ export function keptHostnameFor(task: Task, service: Service, view: Reader): str
 }
 
 /** Returns the pins that lack the host name of their slot's last task, each with that name. */
-function unrecordedHostnames(service: Service | undefined, view: Reader): Map<VolumePin, string> {
+export function unrecordedHostnames(service: Service | undefined, view: Reader): Map<VolumePin, string> {
   const pins = service && keepsHostnames(service) ? pinsOfName(nameOf(service), view) : [];
   if (!service || pins.length === 0) return new Map();
   const slots = Map.groupBy(view.tasksOfService(service.id), (task) => task.slot);
@@ -52,30 +48,8 @@ function unrecordedHostnames(service: Service | undefined, view: Reader): Map<Vo
   return new Map(names.filter(([pin, name]) => name !== "" && name !== pin.taskHostname));
 }
 
-/** Call this in the transaction that stores a task's status, because the task may be deleted right after it. */
+/** Call this in the transaction that pins the service, or stores a task's status: the task may be deleted right after it. */
 export function recordHostnames(tx: Transaction, serviceId: string): void {
   const names = unrecordedHostnames(tx.get("service", serviceId), tx);
   changePins(tx, [...names.keys()], (pin) => ({ ...pin, taskHostname: names.get(pin) ?? "" }));
-}
-
-/** Records the names of tasks that started under a leader of an earlier version, or before their service was pinned. */
-export function watchHostnames(store: ObjectStore, clock: Clock, log: Logger): { close(): void } {
-  const work = async () => {
-    const outdated = store.view.all("service").filter((service) => unrecordedHostnames(service, store.view).size > 0);
-    await store.batch(outdated, (tx, { id }) => recordHostnames(tx, id));
-  };
-  const loop = new ReconcileLoop({ name: "recording host names", clock, log, debounceMs: 0, work });
-  const stopWatching = store.onCommit((changes) => {
-    const isRelevant = changes.some(
-      ({ kind, object, old }) => kind === "service" && old && keepsHostnames(object) && !keepsHostnames(old),
-    );
-    if (isRelevant) loop.mark();
-  });
-  loop.mark();
-  return {
-    close() {
-      stopWatching();
-      loop.close();
-    },
-  };
 }

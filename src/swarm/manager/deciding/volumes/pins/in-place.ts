@@ -16,6 +16,7 @@ import { groupVolumes } from "./groups.ts";
 import { modelTask, pinnedBy, stays, staysByDefault, staysByRequest } from "../../records/pinned.ts";
 import { boundBy, excludesNode, pinnedSources, renamedPins, withPins } from "./pins.ts";
 import { tasksWithLast } from "../../records/slot.ts";
+import { recordHostnames } from "./host-names.ts";
 
 /** Pins each of the service's slots where it serves. A slot that has never run is pinned where it is starting. */
 export function withSlotsPinned(pins: readonly VolumePin[], service: Service, view: Reader): readonly VolumePin[] {
@@ -154,4 +155,5 @@ export function storeWithPins(tx: Transaction, before: Service, after: Service):
     return;
   if (!stays(before) && !stays(after)) return;
   updatePins(tx, before, after);
+  recordHostnames(tx, after.id);
 }
