@@ -6,6 +6,7 @@
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import { backoffDelay } from "../../../base/time/backoff.ts";
+import type { ObjectStore, StoreChange } from "../../store/store.ts";
 
 interface LoopOptions {
   readonly name: string;
@@ -27,6 +28,7 @@ const FREE_MS = 10;
 
 export class ReconcileLoop {
   readonly #options: LoopOptions;
+  readonly #watches = new DisposableStack();
   #timer: (() => void) | undefined;
   #dueAt = 0;
   #busy = false;
@@ -63,7 +65,13 @@ export class ReconcileLoop {
     });
   }
 
+  /** Calls `listener` after each commit, until the loop is closed. */
+  watch(store: ObjectStore, listener: (changes: StoreChange[]) => void): void {
+    this.#watches.defer(store.onCommit(listener));
+  }
+
   close(): void {
+    this.#watches.dispose();
     this.#closed = true;
     this.#timer?.();
     this.#timer = undefined;

@@ -93,6 +93,12 @@ export function placeOfTask({ nodeId, slot, serviceId, serviceAnnotations }: Tas
   return placeOfPin({ nodeId, slot, serviceName: annotations?.name ?? "" });
 }
 
+/** The tasks of the pin's slot that were assigned to its node and have not ended. */
+export const tasksAtPin = (pin: VolumePin, view: Reader): Task[] =>
+  view
+    .tasksOfNode(pin.nodeId)
+    .filter((task) => task.slot === pin.slot && isOnNode(task) && placeOfTask(task, view) === placeOfPin(pin));
+
 /** Leaves out the claims that have lapsed, because their task has ended or was lost without starting. */
 export function inForce(pins: readonly VolumePin[], view: Reader): readonly VolumePin[] {
   const mayLapse = (pin: VolumePin) => pin.provisional && !pin.chosen;

@@ -10,11 +10,11 @@ import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isGone, KnownCopies, reportsCopies } from "../../../../volumes/copies.ts";
 import { storageName } from "../../../../volumes/storage.ts";
-import { allPins, changePins, isHeldPin, pinAfter, placeOfPin, placeOfTask } from "../../records/volume.ts";
+import { allPins, changePins, isHeldPin, pinAfter, tasksAtPin } from "../../records/volume.ts";
 import { evict } from "../evict.ts";
 import { stays } from "../../records/pinned.ts";
 import { pinnedSources } from "../pins/pins.ts";
-import { awaitsStart, isDesiredRunning, isLost, isOnNode } from "../../../common/tasks.ts";
+import { awaitsStart, isDesiredRunning, isLost } from "../../../common/tasks.ts";
 import { awaitedNode } from "./awaited.ts";
 
 /** A key for a volume on one node. It is equal for the pins of slots that share that volume. */
@@ -89,10 +89,9 @@ export function relocatePins(tx: Transaction, changes: ReadonlyMap<VolumePin, Vo
   );
   changePins(tx, [...changes.keys()], (pin) => changes.get(pin));
   for (const pin of left) {
-    for (const task of tx.tasksOfNode(pin.nodeId)) {
+    for (const task of tasksAtPin(pin, tx).filter(isDesiredRunning)) {
       const service = tx.get("service", task.serviceId);
-      if (!service || !stays(service) || !isDesiredRunning(task) || !isOnNode(task)) continue;
-      if (placeOfTask(task, tx) !== placeOfPin(pin) || !pinnedSources(task).includes(pin.source)) continue;
+      if (!service || !stays(service) || !pinnedSources(task).includes(pin.source)) continue;
       evict(tx, task, "eviction", wall, `the current copy of ${storageName(pin.source)} is on another node`);
     }
   }

@@ -17,15 +17,13 @@ import {
   allPins,
   allPinsInForce,
   changePins,
-  endPins,
   pinAfter,
   pinsOfName,
   pinsOn,
-  placeOfPin,
-  placeOfTask,
   storedPinsOn,
+  tasksAtPin,
 } from "../../records/volume.ts";
-import { allows, boundBy, pinnedSources, pinsBinding, pinSlot, withPins } from "../pins/pins.ts";
+import { allows, boundBy, endOwnPins, pinnedSources, pinsBinding, pinSlot, withPins } from "../pins/pins.ts";
 import { isDesiredRunning, isLost, isOnNode, stateOf } from "../../../common/tasks.ts";
 import { allMoves, blocksAccess } from "../../records/move.ts";
 import { rememberReleased } from "../pins/release.ts";
@@ -117,7 +115,7 @@ function chooseFirstNode(tx: Transaction, service: Service, slot: bigint, target
     return;
   }
   const isOwn = (pin: VolumePin) => pin.serviceName === name && pin.slot === slot && pin.provisional;
-  endPins(tx, pinsOfName(name, tx).filter(isOwn));
+  endOwnPins(tx, service, isOwn);
   if (!allows(bindingOf(task, service, tx).bound, target)) {
     throw conflict(
       `${name}.${slot} follows the pin of another service or replica that uses its volume: repin that one`,
@@ -140,9 +138,7 @@ function checkSource(pin: VolumePin, isOutdated: boolean, force: boolean, known:
     throw conflict(`a move, backup or restore of ${storage} has not ended`);
   }
   if (isOutdated || pin.displaced || isLost(view.get("node", pin.nodeId))) return;
-  const running = view
-    .tasksOfNode(pin.nodeId)
-    .find((task) => stateOf(task) === TaskState.RUNNING && placeOfTask(task, view) === placeOfPin(pin));
+  const running = tasksAtPin(pin, view).find((task) => stateOf(task) === TaskState.RUNNING);
   if ((running || !force) && known.on(pin.nodeId, pin.source)?.status === "current") {
     throw conflict(
       `${pin.hostname} is up and has the current copy of ${storage}: use 'skein service move'. ` +

@@ -50,7 +50,6 @@ export class CopyTracker {
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #loop: ReconcileLoop;
-  readonly #stopWatching: () => void;
   readonly #budget: WriteBudget;
   readonly #contacts = new Map<string, Contact>();
   /** Each node's plan, cached until the store changes. */
@@ -64,14 +63,13 @@ export class CopyTracker {
     this.#budget = new WriteBudget(clock);
     const work = () => this.#tick();
     this.#loop = new ReconcileLoop({ name: "volume copy tracker", clock, log, debounceMs: DEBOUNCE_MS, work });
-    this.#stopWatching = store.onCommit((changes) => {
+    this.#loop.watch(store, (changes) => {
       for (const change of changes) this.#onChange(change);
     });
     this.#loop.mark();
   }
 
   close(): void {
-    this.#stopWatching();
     this.#loop.close();
   }
 

@@ -4,7 +4,7 @@
  * module is pure.
  */
 import type { Cluster, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
-import { blocksAccess, isMove, isReinstate, volumeUsedBy } from "../../records/move.ts";
+import { blocksAccess, hasJob, isMove, isReinstate, volumeUsedBy } from "../../records/move.ts";
 
 export interface VolumeHold {
   readonly nodeId: string;
@@ -27,19 +27,12 @@ export function reasonOfMove(move: VolumeMove): string {
  * that node has applied the commit or the abort.
  */
 function holdsOfMove(move: VolumeMove): VolumeHold[] {
-  const { volumes, jobTaskId } = move;
-  const reason = reasonOfMove(move);
-  if (isReinstate(move) && move.sourceNodeId !== move.targetNodeId) {
-    const holdsSource = move.stoppedAt && blocksAccess(move, volumes);
-    const nodeIds = [...(holdsSource ? [move.sourceNodeId] : []), ...(move.targetEnded ? [] : [move.targetNodeId])];
-    return nodeIds.map((nodeId) => ({ nodeId, volumes, reason }));
-  }
-  if (!isMove(move))
-    return move.stoppedAt && !move.targetEnded ? [{ nodeId: move.targetNodeId, volumes, reason, jobTaskId }] : [];
-  return [
-    ...(move.stoppedAt && !move.sourceEnded ? [{ nodeId: move.sourceNodeId, volumes, reason }] : []),
-    ...(move.targetEnded ? [] : [{ nodeId: move.targetNodeId, volumes, reason }]),
-  ];
+  const { volumes, jobTaskId, stoppedAt, sourceNodeId, targetNodeId } = move;
+  const isInPlace = hasJob(move) || (isReinstate(move) && sourceNodeId === targetNodeId);
+  const isSourceOpen = isMove(move) ? !move.sourceEnded : blocksAccess(move, volumes);
+  const nodeIds = !isInPlace && stoppedAt && isSourceOpen ? [sourceNodeId] : [];
+  if (!move.targetEnded && (stoppedAt || !isInPlace)) nodeIds.push(targetNodeId);
+  return nodeIds.map((nodeId) => ({ nodeId, volumes, reason: reasonOfMove(move), ...(jobTaskId && { jobTaskId }) }));
 }
 
 export const volumeHolds = (cluster: Cluster | undefined): VolumeHold[] =>

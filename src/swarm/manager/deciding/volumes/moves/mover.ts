@@ -66,7 +66,6 @@ export class VolumeMover {
   readonly #log: Logger;
   readonly #loop: ReconcileLoop;
   readonly #copies: CopyTracker;
-  readonly #stopWatching: () => void;
   /** The leader's in-memory state of each unfinished move, by its ID. */
   readonly #runs = new Map<string, Run>();
   /** The nodes to ask for moves that the store has forgotten, with the time of the next attempt. */
@@ -85,13 +84,12 @@ export class VolumeMover {
       debounceMs: DEBOUNCE_MS,
       work: () => this.#tick(),
     });
-    this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
+    this.#loop.watch(store, (changes) => this.#onCommit(changes));
     for (const node of store.view.all("node")) this.#consider(node);
     this.#onCommit([]);
   }
 
   close(): void {
-    this.#stopWatching();
     this.#loop.close();
     this.#copies.close();
     for (const { underWay } of this.#runs.values()) underWay.abort();

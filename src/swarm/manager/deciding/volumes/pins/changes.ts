@@ -17,6 +17,7 @@ import {
   pinsOfName,
   placeOfPin,
   placeOfTask,
+  storedPinsOn,
 } from "../../records/volume.ts";
 import { evict } from "../evict.ts";
 import { isDesiredRunning, isJob, isOnNode, isScaledToZero, stateOf } from "../../../common/tasks.ts";
@@ -41,7 +42,7 @@ import {
   staysByRequest,
   writtenDirectories,
 } from "../../records/pinned.ts";
-import { confirmsPins, MAX_LEFTOVER_PINS, pinnedSources } from "./pins.ts";
+import { confirmsPins, endOwnPins, MAX_LEFTOVER_PINS, pinnedSources } from "./pins.ts";
 import { inheritPin, rememberPin } from "./remembered.ts";
 import { renewStartChecks } from "./start-checks.ts";
 import { becomePredecessor } from "../../plan/requests.ts";
@@ -77,15 +78,10 @@ export function recordTasksAgain(tx: Transaction, serviceId: string, wall: numbe
 }
 
 function recordData(tx: Transaction, taskId: string, wall: number): void {
-  const stored = () => {
-    const task = tx.get("task", taskId);
-    const service = task && tx.get("service", task.serviceId);
-    return task && service ? { task, service } : undefined;
-  };
-  const first = stored();
-  if (!first) return;
-  keepVolumes(tx, first.task, first.service, wall);
-  const { task, service } = stored() ?? first;
+  keepVolumes(tx, taskId, wall);
+  const task = tx.get("task", taskId);
+  const service = task && tx.get("service", task.serviceId);
+  if (!task || !service) return;
   recordLocalDirectories(tx, task, service);
   recordMounts(tx, task, service);
   if (
@@ -170,10 +166,7 @@ export function recordVolumesWithOptions(tx: Transaction, id: string, volumes: r
   if (staysByDefault(before)) {
     const storage = [...slotModels(before), ...tx.tasksOfService(id)].flatMap(pinnableStorageOf);
     const sources = new Set(storage.flatMap(({ source, mount }) => (added.includes(mount.source) ? source : [])));
-    endPins(
-      tx,
-      pinsOfName(nameOf(before), tx).filter(({ source }) => sources.has(source)),
-    );
+    endOwnPins(tx, before, ({ source }) => sources.has(source));
   }
   storeWithChecks(tx, before, after, wall);
   updateReaders(tx, wall);
@@ -195,12 +188,11 @@ function evictIfAwayFromPins(tx: Transaction, task: Task, wall: number, seen = t
  * Makes the provisional pins of a task that has started permanent, except for sources that turned out to be sockets.
  */
 function confirmPins(tx: Transaction, task: Task): void {
-  const declared = confirmsPins(task) ? pinnedSources({ ...task, status: undefined }) : [];
+  const declared = confirmsPins(task) ? pinnableStorageOf({ ...task, status: undefined }) : [];
   if (declared.length === 0) return;
-  const pins = [...new Set(declared)].flatMap((source) => pinRecordOf(source, tx).pins);
   const place = placeOfTask(task, tx);
   // Late reports from a removed service's tasks must not confirm the pins of a new service with the same name.
   const isUnused = (pin: VolumePin) => pin.provisional || (pin.predatesService && tx.get("service", task.serviceId));
-  const own = pins.filter((pin) => isUnused(pin) && placeOfPin(pin) === place);
+  const own = storedPinsOn(declared, tx).filter((pin) => isUnused(pin) && placeOfPin(pin) === place);
   changePins(tx, own, (pin) => (pinnedSources(task).includes(pin.source) ? pinAfter.start(pin) : undefined));
 }

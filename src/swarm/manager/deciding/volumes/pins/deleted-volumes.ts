@@ -2,9 +2,9 @@
 import type { DeletedVolume } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Transaction } from "../../../../store/transaction.ts";
-import { endPins, pinRecordOf, placeOfPin, placeOfTask } from "../../records/volume.ts";
+import { endPins, pinRecordOf, tasksAtPin } from "../../records/volume.ts";
 import { evict } from "../evict.ts";
-import { isDesiredRunning, isOnNode } from "../../../common/tasks.ts";
+import { isDesiredRunning } from "../../../common/tasks.ts";
 import { modelTask, stays } from "../../records/pinned.ts";
 import { pinnedSources } from "./pins.ts";
 
@@ -45,9 +45,6 @@ export function endDeletedVolume(tx: Transaction, nodeId: string, volume: Delete
     tx.update("cluster", { ...cluster, releasedVolumes: cluster.releasedVolumes.filter((pin) => !isDeleted(pin)) });
   }
   endPins(tx, pins);
-  const places = new Set(users.map(placeOfPin));
-  for (const task of tx.tasksOfNode(nodeId)) {
-    const isWaiting = isDesiredRunning(task) && isOnNode(task) && places.has(placeOfTask(task, tx));
-    if (isWaiting) evict(tx, task, "eviction", wall, `volume ${name} was deleted`);
-  }
+  for (const task of users.flatMap((pin) => tasksAtPin(pin, tx)).filter(isDesiredRunning))
+    evict(tx, task, "eviction", wall, `volume ${name} was deleted`);
 }

@@ -11,7 +11,7 @@ import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isBindPath, type TaskStorage } from "../../../../volumes/storage.ts";
 import { hasStarted, isDesiredRunning } from "../../../common/tasks.ts";
-import { changePins, endPins, knowsDatabases, pinRecordOf, pinsOfName } from "../../records/volume.ts";
+import { changePins, knowsDatabases, pinRecordOf, pinsOfName } from "../../records/volume.ts";
 import { holdsDatabase, imageServer, mountOfPin, onlyShares, reportedServer, slotPin } from "../writers/servers.ts";
 import { type MountUse, rivalsOn } from "../writers/waits.ts";
 import {
@@ -25,7 +25,7 @@ import {
   staysByRequest,
   writtenDirectories,
 } from "../../records/pinned.ts";
-import { excludesNode, hasEverStarted, pinSlot } from "./pins.ts";
+import { endOwnPins, excludesNode, hasEverStarted, pinSlot } from "./pins.ts";
 import { recordMounts } from "../writers/mounts.ts";
 import { recordHostnames } from "./host-names.ts";
 
@@ -134,10 +134,7 @@ export function settleDirectories(tx: Transaction, service: Service): void {
     const dropped = writtenDirectories(modelTask(service), service).flatMap((it) =>
       service.localDirectories.includes(directoryKey(it)) ? [] : it.source,
     );
-    endPins(
-      tx,
-      own.filter(({ source, isLocal }) => isLocal && dropped.includes(source)),
-    );
+    endOwnPins(tx, service, ({ source, isLocal }) => isLocal && dropped.includes(source));
   }
   const task = service.localDirectories.length > 0 ? soleTask(service, tx) : undefined;
   const node = tx.get("node", task?.nodeId ?? "");

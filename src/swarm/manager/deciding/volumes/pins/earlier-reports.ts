@@ -19,15 +19,10 @@ export function watchEarlierReports(store: ObjectStore, clock: Clock, log: Logge
     await store.batch(unnamed, (tx, { id }) => recordHostnames(tx, id));
   };
   const loop = new ReconcileLoop({ name: "recording databases and directories", clock, log, debounceMs: 0, work });
-  const stopWatching = store.onCommit((changes) => {
+  loop.watch(store, (changes) => {
     if (changes.some(({ kind, object, old }) => kind === "cluster" && object.schemaVersion !== old?.schemaVersion))
       loop.mark();
   });
   loop.mark();
-  return {
-    close() {
-      stopWatching();
-      loop.close();
-    },
-  };
+  return loop;
 }

@@ -3,7 +3,7 @@
  * so it is pinned, spared and moved like any other.
  */
 import { create } from "@bufbuild/protobuf";
-import { KeptVolumeSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { KeptVolumeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nameOf } from "../../../../status/names.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
@@ -18,13 +18,13 @@ import { setKeptVolumes } from "../../plan/requests.ts";
 const anonymousName = /^[0-9a-f]{64}$/;
 
 export function dropKeptPins(tx: Transaction, volumes: readonly { readonly name: string }[]): void {
-  endPins(
-    tx,
-    volumes.flatMap(({ name }) => pinRecordOf(name, tx).pins),
-  );
+  for (const { name } of volumes) endPins(tx, pinRecordOf(name, tx).pins);
 }
 
-export function keepVolumes(tx: Transaction, task: Task, before: Service, wall: number): void {
+export function keepVolumes(tx: Transaction, taskId: string, wall: number): void {
+  const task = tx.get("task", taskId);
+  const before = task && tx.get("service", task.serviceId);
+  if (!task || !before) return;
   const { slot } = task;
   const added = (task.status?.mounts?.database?.mounts ?? []).flatMap(({ target, anonymousVolume: name }) => {
     const isKept = task.keptVolumes.some((volume) => volume.target === target);

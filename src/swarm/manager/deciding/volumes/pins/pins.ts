@@ -19,13 +19,9 @@ import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf } from "../../.
 import { constraintsOf, meets } from "../../records/constraints.ts";
 import { hasStarted } from "../../../common/tasks.ts";
 import { coveredStorage, replicasOf, stays } from "../../records/pinned.ts";
-import { editPins, inForce, pinRecordOf, pinsOfName, pinsOn, sourcesOf, stateOfPin } from "../../records/volume.ts";
+import { editPins, endPins, inForce, pinsOfName, pinsOn, stateOfPin } from "../../records/volume.ts";
 
 export const pinnedSources = (task: Task): string[] => pinnableStorageOf(task).map(({ source }) => source);
-
-/** All pins of the task's storage. Those that it is about to claim are among them, although they are not yet in force. */
-export const storedPinsOf = (task: Task, view: Reader): VolumePin[] =>
-  sourcesOf(pinnableStorageOf(task)).flatMap((source) => pinRecordOf(source, view).pins);
 
 /** Whether a task's process is known to have run. In STARTING, the container may yet fail to start. */
 export const confirmsPins = (task: Task): boolean => hasStarted(task) && task.status?.state !== TaskState.STARTING;
@@ -157,6 +153,9 @@ export function pinSlot(
   const all = { spreads: mayBeCluster(service, task, tx), ...fields };
   editPins(tx, pinnableStorageOf(task), (pins) => withPins(inForce(pins, tx), service, task, node, all, onlySources));
 }
+
+export const endOwnPins = (tx: Transaction, service: Service, isEnded: (pin: VolumePin) => boolean): void =>
+  endPins(tx, pinsOfName(nameOf(service), tx).filter(isEnded));
 
 /** The slots that a pinned service fills before the others, and removes after them. The rest count from 1. */
 export function precedingSlots(service: Service, view: Reader): bigint[] {

@@ -28,8 +28,9 @@ import {
 import { awaitsStart } from "../../../common/tasks.ts";
 import { referenceTo } from "../copies/advice.ts";
 import { mustWriteAlone, stays } from "../../records/pinned.ts";
-import { hasEverStarted, storedPinsOf } from "./pins.ts";
+import { hasEverStarted } from "./pins.ts";
 import { renewChecks } from "../../plan/requests.ts";
+import { storedPinsOn } from "../../records/volume.ts";
 
 function directoryOnNode(task: Task, node: Node, { source, mount }: TaskStorage, checkId = ""): PinnedDirectory {
   const expand = (text: string) => expandedSource({ ...task, nodeId: node.id }, text, node.description);
@@ -61,7 +62,7 @@ function hasOnlyProvisionalPins(task: Task, node: Node, pins: readonly VolumePin
 }
 
 export function startCheckFor(task: Task, service: Service, node: Node, view: Reader): StartCheck {
-  const pins = storedPinsOf(task, view);
+  const pins = storedPinsOn(pinnableStorageOf(task), view);
   return create(StartCheckSchema, {
     directories: pinnedDirectories(task, node, pins),
     needsSingleWriter: mustWriteAlone(task, service),

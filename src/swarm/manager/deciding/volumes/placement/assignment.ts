@@ -8,13 +8,13 @@ import type { Transaction } from "../../../../store/transaction.ts";
 import { isAccessTask } from "../../../../volumes/access.ts";
 import { isBindPath, isStateful, pinnableStorageOf } from "../../../../volumes/storage.ts";
 import { lostBy } from "../../../common/tasks.ts";
-import { knowsDatabases, pinRecordOf } from "../../records/volume.ts";
+import { knowsDatabases, pinRecordOf, storedPinsOn } from "../../records/volume.ts";
 import { isSameReport } from "../copies/requests.ts";
 import { admitJob } from "../moves/access.ts";
 import { holdsAgainst, volumeHolds } from "../moves/holds.ts";
 import { keptHostnameFor } from "../pins/host-names.ts";
 import { pinnedBy, stays, taskStays } from "../../records/pinned.ts";
-import { allows, pinnedSources, pinSlot, requiredData, requiredVolumes, storedPinsOf } from "../pins/pins.ts";
+import { allows, pinnedSources, pinSlot, requiredData, requiredVolumes } from "../pins/pins.ts";
 import { startCheckFor } from "../pins/start-checks.ts";
 import { listWriter } from "../pins/writer-lists.ts";
 import { writerCheckFor } from "../writers/checks.ts";
@@ -37,7 +37,8 @@ export function assignWithData(
   wall: number,
   remarks: PinRemarks | undefined,
 ): Partial<Task> | undefined {
-  const fields = admitTask(tx, task, node, wall, remarks);
+  if (holdsAgainst(volumeHolds(tx.all("cluster")[0]), task).some(({ nodeId }) => nodeId === node.id)) return undefined;
+  const fields = isAccessTask(task) ? admitJob(tx, task, node.id, wall) : admitTask(tx, task, node, remarks);
   const warning = task.nodeId === "" && isStateful(task) && { volumeWarning: moveWarning(task, node.id, tx) };
   return fields && { ...fields, ...warning, pinnedVolumes: pinnedVolumesOf(task, tx) };
 }
@@ -48,16 +49,8 @@ const pinnedVolumesOf = (task: Task, view: Reader): string[] =>
     !isBindPath(source) && pinRecordOf(source, view).pins.length > 0 ? mount.source : [],
   );
 
-function admitTask(
-  tx: Transaction,
-  task: Task,
-  node: Node,
-  wall: number,
-  remarks: PinRemarks | undefined,
-): Partial<Task> | undefined {
+function admitTask(tx: Transaction, task: Task, node: Node, remarks?: PinRemarks): Partial<Task> | undefined {
   const service = tx.get("service", task.serviceId);
-  if (holdsAgainst(volumeHolds(tx.all("cluster")[0]), task).some(({ nodeId }) => nodeId === node.id)) return undefined;
-  if (isAccessTask(task)) return admitJob(tx, task, node.id, wall);
   // The service was removed a moment ago. Without it, nothing protects the task's data.
   if (!service) return pinnedSources(task).length > 0 ? undefined : {};
   const writerCheck = () => writerCheckFor(task, service, node.id, tx);
@@ -76,7 +69,7 @@ function admitTask(
     startCheck: startCheckFor(task, service, node, tx),
     startNote: remarks?.note ?? "",
     startWarning: remarks?.warning ?? "",
-    requiredVolumes: requiredVolumes(storedPinsOf(task, tx), task, node.id),
+    requiredVolumes: requiredVolumes(storedPinsOn(pinnableStorageOf(task), tx), task, node.id),
     requiredData: requiredData(bound, node.id),
   };
 }

@@ -163,7 +163,6 @@ export class EmptyGroups {
   readonly #clock: Clock;
   readonly #callers: NodeCallers;
   readonly #loop: ReconcileLoop;
-  readonly #stopWatching: () => void;
   /** Whether the last pass found groups to join. */
   #hasSplits = false;
 
@@ -173,14 +172,13 @@ export class EmptyGroups {
     this.#callers = callers;
     const work = () => (vacatingPins(store.view).length > 0 ? this.#finish() : this.#begin());
     this.#loop = new ReconcileLoop({ name: "joining empty volumes", clock, log, debounceMs: DEBOUNCE_MS, work });
-    this.#stopWatching = store.onCommit((changes) => {
+    this.#loop.watch(store, (changes) => {
       if (mayChangeSplits(changes, this.#hasSplits, store.view)) this.#loop.mark();
     });
     if (allPins(store.view).length > 0) this.#loop.mark();
   }
 
   close(): void {
-    this.#stopWatching();
     this.#loop.close();
   }
 

@@ -108,7 +108,6 @@ export class LateAnswers {
   readonly #clock: Clock;
   readonly #callers: NodeCallers;
   readonly #loop: ReconcileLoop;
-  readonly #stopWatching: () => void;
   /** The IDs of the tasks that have a warning. */
   readonly #warned = new Set<string>();
   /** The IDs of the records that have a pin with an unanswered search or a late copy. */
@@ -129,7 +128,7 @@ export class LateAnswers {
     };
     for (const task of store.view.all("task")) if (task.lateCopyWarning) this.#warned.add(task.id);
     for (const { id, pins } of store.view.all("pin")) if (pins.some(isOpen)) this.#openIds.add(id);
-    this.#stopWatching = store.onCommit((changes) => {
+    this.#loop.watch(store, (changes) => {
       for (const { kind, action, object } of changes) {
         if (kind === "pin" && action !== "remove" && object.pins.some(isOpen)) this.#openIds.add(object.id);
         else if (kind === "pin") this.#openIds.delete(object.id);
@@ -143,7 +142,6 @@ export class LateAnswers {
   }
 
   close(): void {
-    this.#stopWatching();
     this.#loop.close();
   }
 

@@ -27,7 +27,7 @@ import {
   replicasOf,
   stays,
 } from "../../records/pinned.ts";
-import { pinRecordOf, placeOfPin, placeOfTask } from "../../records/volume.ts";
+import { pinRecordOf, placeOfPin, placeOfTask, tasksAtPin } from "../../records/volume.ts";
 import {
   commandServer,
   describesMount,
@@ -60,9 +60,7 @@ export interface Rival {
 export function writingVersion(pin: VolumePin, mount: PinnedMount, view: Reader): Task | undefined {
   const writes = (task: Task) =>
     writtenStorage(task).some((it) => it.source === pin.source && describesMount(mount, it));
-  const isOfSlot = (task: Task) =>
-    task.slot === pin.slot && isOnNode(task) && placeOfTask(task, view) === placeOfPin(pin);
-  const placed = view.tasksOfNode(pin.nodeId).filter(isOfSlot).find(writes);
+  const placed = tasksAtPin(pin, view).find(writes);
   const service = view.byName("service", pin.serviceName);
   if (placed || pin.provisional || !service || !stays(service) || isScaledToZero(service)) return placed;
   const tasks = view
