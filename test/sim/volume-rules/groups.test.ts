@@ -93,6 +93,8 @@ for (const [name, a] of Object.entries({
     `a volume that never had files follows a group that ${name}`,
     { a, b: { replicas: 0 }, c: { replicas: 0 } },
     async (world) => {
+      // The first deploy has created the services in any order.
+      await world.play({ do: "remove", service: "b", wait: 1 });
       await world.play({
         do: "edit and deploy",
         service: "b",

@@ -174,13 +174,21 @@ script(
   },
 );
 
-for (const mount of ["shared directory", "shared volume"] as const) {
+for (const [mount, later] of [
+  ["shared directory", "a"],
+  ["shared volume", "a"],
+  ["shared volume", "c"],
+] as const) {
   const project = { mount, database: "usual image" } as const;
   script(
-    `a renamed database waits for the one that runs, although another node has an old copy of its ${mount}`,
-    { a: { ...project, constraint: "node.role==manager" }, c: { ...project, constraint: "node.hostname==w1" } },
+    `a renamed database waits for the one that runs, although another node has an old copy of its ${mount}, pinned ${later === "a" ? "first" : "last"}`,
+    {
+      a: { ...project, constraint: "node.role==manager", replicas: later === "a" ? 0 : 1 },
+      c: { ...project, constraint: "node.hostname==w1", replicas: later === "c" ? 0 : 1 },
+    },
     async (world) => {
       await world.play(
+        { do: "edit and deploy", service: later, change: { replicas: 1 } },
         { do: "edit and deploy", service: "c", change: { replicas: 0 } },
         { do: "edit and deploy", service: "a", change: { constraint: undefined } },
       );

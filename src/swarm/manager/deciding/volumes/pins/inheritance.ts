@@ -2,17 +2,18 @@
  * A pinned service that takes over the volume of a removed one inherits its pins, and places its further replicas
  * freely. The removed service keeps its own pins, because its stack file may be deployed again.
  */
-import type { Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { PinRecord, Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../../../status/names.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { isBindPath, writtenStorage } from "../../../../volumes/storage.ts";
 import { nextTaskOf } from "../../plan/tasks/task.ts";
 import { modelTask, stays } from "../../records/pinned.ts";
-import { allPins, changePins, editPins, pinAfter, pinsOfName } from "../../records/volume.ts";
+import { allPins, changePins, editPins, pinAfter, pinsOfName, tasksAtPin } from "../../records/volume.ts";
 import { excludesNode, hasEverStarted, ownsVolume } from "./pins.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { constraintsOf, meets } from "../../records/constraints.ts";
 import { commonStorage, successorKey } from "./successors.ts";
+import { writingVersion } from "../writers/waits.ts";
 
 const setSuccessorKeys = (tx: Transaction, name: string, keyOf: (pin: VolumePin) => string): void =>
   changePins(tx, pinsOfName(name, tx), (pin) => ({ ...pin, successorKey: keyOf(pin) }));
@@ -33,18 +34,34 @@ export function formerNameOf(service: Service, view: Reader): string | undefined
 }
 
 /**
- * Copies the pins of removed services to `heir`. Unrelated services often bind the same path, so a bind mount's pin is
- * inherited only from the service `formerName`, which `heir` continues or has waited for.
+ * The pins that an heir takes over: those of the service that first used the volume, unless that copy is idle, and the service
+ * `formerName` was still running on one of its own. Unrelated services often bind the same path, so that has no such owner.
  */
+function pinsToInherit(
+  { source, pins }: PinRecord,
+  name: string,
+  formerName: string | undefined,
+  view: Reader,
+): VolumePin[] {
+  const former = pins.filter(({ serviceName }) => serviceName === formerName);
+  if (isBindPath(source)) return former;
+  const owned = pins.filter(({ serviceName }) => serviceName !== name && ownsVolume(pins, serviceName));
+  const isApart = (pin: VolumePin) => !pin.provisional && owned.every(({ nodeId }) => nodeId !== pin.nodeId);
+  const wasInUse = former.length > 0 && former.every(isApart) && former.some((pin) => tasksAtPin(pin, view).length > 0);
+  const isIdle = (pin: VolumePin) =>
+    tasksAtPin(pin, view).length === 0 && !pin.mounts.some((mount) => writingVersion(pin, mount, view));
+  return wasInUse && owned.every(isIdle) ? former : owned;
+}
+
+/** Copies the pins of removed services to `heir`, which continues the service `formerName`, or has waited for it. */
 function inheritVolumePins(tx: Transaction, heir: Service, formerName?: string): void {
   const name = nameOf(heir);
   // A removed service has one successor.
   if (formerName !== undefined) setSuccessorKeys(tx, formerName, () => "");
   const inherited: VolumePin[] = [];
-  for (const { source, pins: named } of tx.all("pin")) {
-    const owned = named.filter(({ serviceName }) =>
-      isBindPath(source) ? serviceName === formerName : serviceName !== name && ownsVolume(named, serviceName),
-    );
+  for (const record of tx.all("pin")) {
+    const { source, pins: named } = record;
+    const owned = pinsToInherit(record, name, formerName, tx);
     if (owned.some(({ serviceName }) => tx.byName("service", serviceName))) continue;
     const slots = new Set(named.filter(({ serviceName }) => serviceName === name).map(({ slot }) => slot));
     // A service that only followed the removed one's pins, such as a sidecar, does not become the owner.
