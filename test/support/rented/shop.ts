@@ -78,6 +78,7 @@ export async function openShop(held: AsyncDisposableStack, subnet: string, certi
   /** All that differs from the page. Docker Hub and DNS are replaced in the servers' settings. */
   const standIns: [string | RegExp, string][] = [
     ["<this repository>", "file:///srv/skein"],
+    ["#COMMIT", "#$(git -C /srv/skein rev-parse HEAD)"],
     // The laptop has no engine with which to build the package. test/host/images.ts covers that.
     [/skein hosts (add|upgrade)/g, "$& --package /srv/packages"],
     ["skein https enable", `$& --acme-directory ${pebble.directory} --acme-ca /srv/ca.pem`],
