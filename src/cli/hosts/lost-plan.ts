@@ -57,6 +57,8 @@ function obstacleTo(jobs: readonly ListedService[], lost: readonly string[], fac
   if (!job) return "no job restores it";
   if (second) return "several jobs could restore it";
   if (tieOf(job, facts)) return `a constraint ties ${job.name} to ${facts.host.name}`;
+  if (job.snapshot)
+    return `${job.name} is set to the snapshot ${job.snapshot}. For the latest, first run \`docker service update --detach --no-resolve-image --env-rm SNAPSHOT ${job.name}\``;
   const pinned = facts.slots.flatMap(({ volumes }) =>
     volumes.flatMap(({ source, pin }) => (pin === "pinned" ? source : [])),
   );
@@ -176,7 +178,10 @@ export function lostDataText(
   const successes = scheduled.map(({ name, succeededAt }) => [name, succeededAt ? timeText(succeededAt) : "never"]);
   const jobText = table(["SCHEDULED JOB", "LAST SUCCESS"], successes) || "Their stacks have no scheduled job.\n";
   const data = table([`DATA ON ${facts.host.name}`, "SERVICES", "RESTORE JOB", "STEP"], rows);
-  return `${data}\n${jobText}Whatever was written after the last backup is lost.\n`;
+  const obstacles = pinned.flatMap(({ source, step, jobs, obstacle }) =>
+    step === "wait" && jobs.length > 0 && obstacle ? `${source} is not restored: ${obstacle}.\n` : [],
+  );
+  return `${data}${obstacles.join("")}\n${jobText}Whatever was written after the last backup is lost.\n`;
 }
 
 function groupAdvice({ volumes, slots, isRestorable }: LostGroup, facts: LostFacts, repeat: string): string[] {

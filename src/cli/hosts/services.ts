@@ -17,7 +17,7 @@ const serviceShape = struct({
     }),
     UpdateConfig: struct({ Order: str }),
     TaskTemplate: struct({
-      ContainerSpec: struct({ Mounts: list(struct({ Type: str, Source: str, ReadOnly: bool })) }),
+      ContainerSpec: struct({ Env: list(str), Mounts: list(struct({ Type: str, Source: str, ReadOnly: bool })) }),
       Placement: struct({ Constraints: list(str) }),
       RestartPolicy: struct({ Condition: str }),
     }),
@@ -43,6 +43,8 @@ export function listedService(document: unknown) {
     replicas: Mode.Replicated?.Replicas,
     startsFirst: Spec.UpdateConfig.Order === "start-first",
     restarts: TaskTemplate.RestartPolicy.Condition !== "none",
+    /** The backup that a restore job is set to, by the convention of docs/backups.md. */
+    snapshot: TaskTemplate.ContainerSpec.Env.flatMap((entry) => /^SNAPSHOT=(?!latest$)(.+)/.exec(entry)?.[1] ?? [])[0],
     constraints: TaskTemplate.Placement.Constraints,
     writtenVolumes: mounts.flatMap(({ Type, Source, ReadOnly }) => (Type === "volume" && !ReadOnly ? Source : [])),
     hostPaths: mounts.flatMap(({ Type, Source }) => (Type === "bind" ? Source : [])),

@@ -1,7 +1,13 @@
 /** What `skein hosts remove --lost` does with each volume. test/long/hosts-lost has the real cases. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type LostFacts, lostGroups, remainingAdvice, startSequence } from "../../../../src/cli/hosts/lost-plan.ts";
+import {
+  type LostFacts,
+  lostDataText,
+  lostGroups,
+  remainingAdvice,
+  startSequence,
+} from "../../../../src/cli/hosts/lost-plan.ts";
 import { listedService } from "../../../../src/cli/hosts/services.ts";
 import type { SlotVolumeView, StatefulSlotView } from "../../../../src/swarm/volumes/slot-views.ts";
 
@@ -59,6 +65,18 @@ test("no job runs that is one of several, or that would replace data that still 
     steps({ slots: [slot("db", volume("a", "one", { otherCopies }))], services: [restore("job", "a")] }),
     "wait a",
   );
+});
+
+test("a job that is still set to an earlier snapshot does not run unasked, and the plan says so", () => {
+  const withSnapshot = (value: string) => {
+    const ContainerSpec = { Env: [`SNAPSHOT=${value}`], Mounts: [{ Type: "volume", Source: "a" }] };
+    const Spec = { Name: "job", Labels: { "skein.volume.access": "replace" }, TaskTemplate: { ContainerSpec } };
+    return factsOf({ slots: [slot("db", volume("a"))], services: [listedService({ Spec })] });
+  };
+  assert.deepEqual(["", "latest", "0a07b3c6"].map(withSnapshot).map(steps), ["restore a", "restore a", "wait a"]);
+  const facts = withSnapshot("0a07b3c6");
+  assert.match(lostDataText(facts, [], String), /^a is not restored: job is set to the snapshot 0a07b3c6/m);
+  assert.match(remainingAdvice(facts).join("\n"), /--env-rm SNAPSHOT job.*skein job run job/s);
 });
 
 test("a constraint ties a service to the host, unless a new host has its name", () => {
