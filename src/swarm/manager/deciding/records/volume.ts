@@ -44,7 +44,8 @@ const transitions: Record<PinState, Record<"staying" | "leaving", readonly PinSt
 };
 
 function checkTransition(pin: VolumePin, next: VolumePin): void {
-  const [from, to] = [stateOfPin(pin), stateOfPin(next)];
+  const from = stateOfPin(pin);
+  const to = stateOfPin(next);
   const isAllowed = transitions[from][pin.nodeId === next.nodeId ? "staying" : "leaving"].includes(to);
   if (isAllowed && (pin.provisional || !next.provisional)) return;
   throw new Error(`the ${from} pin of ${pin.source} on node '${pin.nodeId}' cannot become ${to} on '${next.nodeId}'`);
