@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { globSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { checkScenario, scenarioOf } from "./explore.ts";
-import { invariants } from "./invariants/index.ts";
+import * as invariants from "./invariants/index.ts";
 import { regressions } from "./regressions/index.ts";
 import { simulate } from "./simulate.ts";
 

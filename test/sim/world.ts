@@ -2,7 +2,7 @@
 import { hostNames, SimCluster } from "./cluster/cluster.ts";
 import { logEvents } from "./event-log.ts";
 import { replaceAmbient } from "./fakes/ambient.ts";
-import { invariants } from "./invariants/index.ts";
+import * as invariants from "./invariants/index.ts";
 import { Observer } from "./invariants/observer.ts";
 import { Operator } from "./scenario/operator.ts";
 import { Outside } from "./scenario/outside.ts";

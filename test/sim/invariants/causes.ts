@@ -18,21 +18,20 @@ import {
   meetsConstraints,
   mountSourcesOf,
   neverRestarts,
+  pinsOf,
+  recentMoves,
   rolloutOf,
 } from "./specs.ts";
 
 /** A volume move or a backup job has needed the task's volume since then. */
 const isNeededForVolume = (swarm: Observer, task: Task, since = swarm.decidedSince): boolean =>
-  swarm.volumeMoves
-    .since("", since)
-    .flatMap((moves) => moves ?? [])
-    .some(
-      ({ sourceNodeId, stoppedAt, resumedAt, volumes, serviceId }) =>
-        sourceNodeId === task.nodeId &&
-        stoppedAt &&
-        !resumedAt &&
-        (serviceId === task.serviceId || mountSourcesOf(task).some((name) => volumes.includes(name))),
-    );
+  recentMoves(swarm, since).some(
+    ({ sourceNodeId, stoppedAt, resumedAt, volumes, serviceId }) =>
+      sourceNodeId === task.nodeId &&
+      stoppedAt &&
+      !resumedAt &&
+      (serviceId === task.serviceId || mountSourcesOf(task).some((name) => volumes.includes(name))),
+  );
 
 /** Whether nothing was ever written to the task's volumes, and its group has another volume on another host. */
 function followsItsGroup(swarm: Observer, task: Task): boolean {
@@ -41,7 +40,7 @@ function followsItsGroup(swarm: Observer, task: Task): boolean {
   const own = mountSourcesOf(task);
   if (own.length === 0 || own.some((name) => !/^\w/.test(name) || machine.written.has(machine.volumes.get(name))))
     return false;
-  const specs = [task.spec, swarm.view.get("service", task.serviceId)?.spec?.task];
+  const specs = [task.spec, swarm.serviceOf(task)?.spec?.task];
   const group = specs.flatMap((spec) => [
     spec,
     ...groupOf(swarm, { ...task, spec }).map((service) => service.spec?.task),
@@ -83,22 +82,15 @@ export function isEvicted(swarm: Observer, task: Task): boolean {
 /** Whether the slot's pin has followed its volume away from the task's node. */
 const hasSupersededCopy = (swarm: Observer, task: Task): boolean =>
   swarm.intentOf(task).definition.stay === true &&
-  swarm.pins.some(
-    ({ serviceName, slot, source, nodeId, displaced }) =>
-      serviceName === task.serviceAnnotations?.name &&
-      slot === task.slot &&
-      mountSourcesOf(task).includes(source) &&
-      (displaced ? nodeId === task.nodeId : nodeId !== task.nodeId),
+  pinsOf(swarm, task).some(
+    ({ source, nodeId, displaced }) =>
+      mountSourcesOf(task).includes(source) && (displaced ? nodeId === task.nodeId : nodeId !== task.nodeId),
   );
 
 /** Whether the task is a backup job's, and the transfer that gave it the volume has failed or was cancelled. */
 const hasLostItsVolumeAccess = (swarm: Observer, task: Task): boolean =>
   swarm.intentOf(task).name === JOB &&
-  swarm.volumeMoves
-    .since("", swarm.decidedSince)
-    .some((moves) =>
-      moves?.some(({ error, volumes }) => error !== "" && mountSourcesOf(task).some((name) => volumes.includes(name))),
-    );
+  recentMoves(swarm).some(({ error, volumes }) => error && mountSourcesOf(task).some((name) => volumes.includes(name)));
 
 export function failsOver(swarm: Observer, task: Task): boolean {
   const nodes = swarm.recentNodes(task.nodeId);
@@ -164,9 +156,8 @@ export function wasWorking(swarm: Observer, task: Task): boolean {
 
 /** Reports each new task of a service's current version, with the task that it replaces. */
 export function onReplacement(swarm: Observer, listener: (task: Task, replaced: Task, service: Service) => void): void {
-  swarm.onTask((task, old) => {
-    const service = !old && !task.jobIteration && swarm.view.get("service", task.serviceId);
-    if (!service || !isSameVersion(task, service)) return;
+  swarm.onNewTask((task, service) => {
+    if (task.jobIteration || !isSameVersion(task, service)) return;
     const candidates = swarm.neighboursOf(task).before.filter((other) => swarm.timesOf(other).givenUp >= swarm.now);
     // A move replaces the task that keeps serving, even if a rollback cancels that task's successor at the same moment.
     const replaced = candidates.findLast((other) => isUp(other) && !isOutdated(other, service)) ?? candidates.at(-1);

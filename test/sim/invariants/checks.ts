@@ -3,7 +3,7 @@ import { type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docke
 import { WRITES_NOTHING } from "../fakes/disk.ts";
 import { NESTED_PATH } from "../fakes/machine.ts";
 import { special } from "../scenario/workload.ts";
-import { allOf, type Invariant, isDown, isLive, type Observer, taskName } from "./observer.ts";
+import { allOf, type Invariant, isDown, isLive, neverOverdue, type Observer, taskName } from "./observer.ts";
 import { mountSourceOf } from "./specs.ts";
 
 const { COPYING, STOPPING, COMMITTED } = VolumeMove_Phase;
@@ -46,16 +46,11 @@ const emptyRestoresNeedConsent: Invariant = (swarm, fail) =>
       fail(`a restore that wrote nothing replaces volume ${move.volumes}`);
   });
 
-const restoresDoNotAwaitTheirNode: Invariant = (swarm, fail) =>
-  swarm.onOverdue(({ id, spec }) => {
-    if (spec?.annotations?.labels["skein.volume.access"] !== "replace") return [];
-    return swarm.view.tasksOfService(id).flatMap((task) => {
-      const all = swarm.pins;
-      const pins = all.filter(({ source, provisional }) => source === mountSourceOf(task) && !provisional);
-      const isLost =
-        pins.length > 0 && pins.every(({ nodeId }) => nodeId !== "" && isDown(swarm.view.get("node", nodeId)));
-      return isLost && isLive(task) ? `the restore ${taskName(task)} waits for a node that is down` : [];
-    });
-  }, fail);
+const restoresDoNotAwaitTheirNode = neverOverdue((swarm, task, { spec }) => {
+  if (spec?.annotations?.labels["skein.volume.access"] !== "replace" || !isLive(task)) return false;
+  const pins = swarm.pins.filter(({ source, provisional }) => source === mountSourceOf(task) && !provisional);
+  const isLost = pins.length > 0 && pins.every(({ nodeId }) => nodeId !== "" && isDown(swarm.view.get("node", nodeId)));
+  return isLost && `the restore ${taskName(task)} waits for a node that is down`;
+});
 
 export const checksComeFirst = allOf(stopsAreChecked, emptyRestoresNeedConsent, restoresDoNotAwaitTheirNode);

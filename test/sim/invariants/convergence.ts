@@ -26,6 +26,7 @@ import {
   fits,
   isFinal,
   isOutdated,
+  isPaused,
   keepsReplicasApart,
   meetsConstraints,
   mountSourceOf,
@@ -100,8 +101,7 @@ export function isLooping(swarm: Observer, serviceId: string): boolean {
   if (service && mayLackImage(swarm, service) && swarm.view.tasksOfService(serviceId).some(retriesFetch)) return true;
   const retriesCheck = (task: Task) => awaitsImage(task) && reasonOf(task).includes(special.path);
   if (swarm.view.tasksOfService(serviceId).some(retriesCheck)) return true;
-  return swarm.tasks.values().some((task) => {
-    if (task.serviceId !== serviceId) return false;
+  return swarm.historyOf(serviceId).some((task) => {
     // It may have waited for a node, and then for its grace period.
     const age = swarm.now - (swarm.containers.get(task.id)?.exitedAt ?? swarm.timesOf(task).created);
     if (age > LOOP_MS) return false;
@@ -121,9 +121,8 @@ function hasUnreadyPrerequisite(swarm: Observer, service: Service): boolean {
   const other = swarm.view.byName("service", fullName(wanted));
   if (!other || isLooping(swarm, other.id) || hasUnreadyPrerequisite(swarm, other)) return true;
   const slots = swarm.slotsOf(other);
-  const hasPaused = [PAUSED, ROLLBACK_PAUSED].includes(other.updateStatus?.state ?? 0);
   const wasSkipped = (task: Task | undefined) =>
-    hasPaused &&
+    isPaused(other) &&
     (!isDeepStrictEqual(task?.spec?.runtime, other.spec?.task?.runtime) ||
       task?.spec?.forceUpdate !== other.spec?.task?.forceUpdate);
   const hasSucceeded = (slot: Task[]) =>
@@ -256,12 +255,8 @@ function* problemsOfService(swarm: Observer, service: Service): Iterable<string>
   }
   // A task that waits, or has failed for good, keeps its share of the job's concurrency.
   const unfinished = filled.filter((slot) => stateOf(slot.at(-1)) !== TaskState.COMPLETE).length;
-  if (
-    definition.mode === "job" &&
-    !isHeld &&
-    filled.length !== replicasOf(service) &&
-    unfinished < (definition.maxConcurrent ?? Infinity)
-  )
+  const hasRoom = definition.mode === "job" && !isHeld && unfinished < (definition.maxConcurrent ?? Infinity);
+  if (hasRoom && filled.length !== replicasOf(service))
     yield `${name} has ${filled.length} of ${replicasOf(service)} slots`;
   const { state, message = "" } = service.updateStatus ?? {};
   const isExplained = message.includes("skein.after")

@@ -9,6 +9,7 @@ import { watchPenalties } from "./penalties.ts";
 import {
   fits,
   isStateful,
+  isVolumeTaken,
   mountSourceOf,
   mountSourcesOf,
   neverRestarts,
@@ -65,23 +66,12 @@ const writersDoNotOverlap: Invariant = (swarm, fail) =>
 /** A Docker node would start the task at once, so the managers must not rely on the node to wait. */
 const managersAwaitTheWriter: Invariant = (swarm, fail) =>
   swarm.onAssignment((task) => {
-    if (
-      task.desiredState !== TaskState.RUNNING ||
-      task.slot === 0n ||
-      !isStateful(task) ||
-      asksForStartFirst(swarm, task)
-    )
-      return;
+    if (task.desiredState !== TaskState.RUNNING || task.slot === 0n) return;
+    if (!isStateful(task) || asksForStartFirst(swarm, task)) return;
     const writer = swarm.view
       .tasksOfNode(task.nodeId)
-      .find(
-        (one) =>
-          one.serviceId === task.serviceId &&
-          one.slot === task.slot &&
-          isPlaced(one) &&
-          isStateful(one) &&
-          !wasJustWanted(swarm, one),
-      );
+      .filter(({ serviceId, slot }) => serviceId === task.serviceId && slot === task.slot)
+      .find((one) => isPlaced(one) && isStateful(one) && !wasJustWanted(swarm, one));
     if (writer) fail(`${taskName(task)} is told to start beside ${taskName(writer)}`);
   });
 
@@ -106,16 +96,13 @@ function mayLeave(swarm: Observer, task: Task, predecessor: Task): boolean {
   const home = predecessor.nodeId;
   if (task.startFirst || swarm.timesOf(predecessor).givenUp > swarm.timesOf(task).created) return true;
   if (!fits(swarm, task, home, (other) => !before.includes(other))) return true;
-  const isHeld = swarm.volumeMoves
-    .since("", swarm.decidedSince)
-    .some((moves) => moves?.some(({ volumes }) => volumes.includes(mountSourceOf(task))));
   const isForced = (task.spec?.forceUpdate ?? 0n) > (predecessor.spec?.forceUpdate ?? 0n);
   const keepsVolume = (other: Task) =>
     other.serviceId === task.serviceId &&
     other.slot !== task.slot &&
     mountSourceOf(other) === mountSourceOf(task) &&
     wasJustWanted(swarm, other);
-  return isHeld || (isForced && recentTasksOn(swarm, home).some(keepsVolume));
+  return isVolumeTaken(swarm, task) || (isForced && recentTasksOn(swarm, home).some(keepsVolume));
 }
 
 /** Without a pin, a stop-first replacement prefers the node of the task that it replaces, and reports leaving its data. */

@@ -46,7 +46,7 @@ export const aDatabaseHasOneServer: Invariant = (swarm, fail) => {
   swarm.cluster.time.every(1_000, () => {
     for (const container of swarm.running) {
       const mount = serverMountOf(container);
-      const service = swarm.view.get("service", swarm.taskOf(container).serviceId);
+      const service = swarm.serviceOf(swarm.taskOf(container));
       if (!mount || !service || !isReplicated(service) || !wasReported(swarm, container)) continue;
       if (mount.kind === "volume" || (mount.source.startsWith(LOCAL_DISK) && replicasOf(service) === 1))
         known.add(filesOf(swarm, container, mount));
@@ -97,7 +97,7 @@ export const onlyDatabasesCauseWaits: Invariant = (swarm, fail) => {
   });
   swarm.onTask((task) => {
     if (!isLive(task) || !awaitsWriter.test(reasonOf(task)) || names.has(nameOf(task)) || !isObserving(swarm)) return;
-    const next = { spec: swarm.view.get("service", task.serviceId)?.spec?.task };
+    const next = { spec: swarm.serviceOf(task)?.spec?.task };
     if (![task, next].flatMap(sourcesOf).some((source) => sources.has(source)))
       fail(`${taskName(task)} is ${reasonOf(task)}`);
   });
@@ -124,7 +124,7 @@ export const slotsKeepTheirOtherFiles: Invariant = (swarm, fail) => {
   swarm.cluster.time.every(1_000, () => {
     for (const container of swarm.running) {
       const task = swarm.taskOf(container);
-      const service = swarm.view.get("service", task.serviceId);
+      const service = swarm.serviceOf(task);
       const { mount, key } = keptMountOf(container, task) ?? {};
       if (!mount || !key || !service || !wasReported(swarm, container) || swarm.predatesRestore(task)) continue;
       const isSettled = swarm.services

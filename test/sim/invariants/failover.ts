@@ -9,6 +9,7 @@ import {
   isSameVersion,
   isUp,
   isWanted,
+  neverOverdue,
   type Observer,
   stateOf,
   taskName,
@@ -38,15 +39,9 @@ export const silentNodesKeepTheirTasks: Invariant = (swarm, fail) =>
       fail(`${taskName(task)} is stopped although its node may still return`);
   });
 
-export const aReturnCancelsTheFailover: Invariant = (swarm, fail) =>
-  swarm.onOverdue(
-    (service) =>
-      swarm.view.tasksOfService(service.id).flatMap((task) => {
-        if (!isUp(task) || task.jobIteration || !swarm.isAvailable(task.nodeId, 0)) return [];
-        const successor = swarm.neighboursOf(task).after.find((one) => isLive(one) && swarm.view.get("task", one.id));
-        return successor && isSameVersion(task, successor) && !hasOtherCause(swarm, task)
-          ? `${taskName(successor)} is kept beside ${taskName(task)}`
-          : [];
-      }),
-    fail,
-  );
+export const aReturnCancelsTheFailover = neverOverdue((swarm, task) => {
+  if (!isUp(task) || task.jobIteration || !swarm.isAvailable(task.nodeId, 0)) return false;
+  const successor = swarm.neighboursOf(task).after.find((one) => isLive(one) && swarm.view.get("task", one.id));
+  if (!successor || !isSameVersion(task, successor) || hasOtherCause(swarm, task)) return false;
+  return `${taskName(successor)} is kept beside ${taskName(task)}`;
+});

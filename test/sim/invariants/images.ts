@@ -2,7 +2,16 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { mustStopAtOnce, onReplacement, wasWorking } from "./causes.ts";
-import { awaitsImage, type Invariant, isActive, isWanted, type Observer, reasonOf, taskName } from "./observer.ts";
+import {
+  awaitsImage,
+  type Invariant,
+  isActive,
+  isWanted,
+  neverLasts,
+  type Observer,
+  reasonOf,
+  taskName,
+} from "./observer.ts";
 import { containerSpecOf, meetsConstraints } from "./specs.ts";
 
 const isOptedOut = (swarm: Observer, task: Task): boolean =>
@@ -53,12 +62,7 @@ export const onlyEligibleNodesFetch: Invariant = (swarm, fail) =>
 /** Longer than the slowest download, after a registry's silence. */
 const MAX_FETCH_MS = 30_000;
 
-export const fetchesEnd: Invariant = (swarm, fail) => {
-  const find = () =>
-    swarm.view.all("task").flatMap((task) => {
-      if (!awaitsImage(task) || reasonOf(task).includes("failed")) return [];
-      const version = swarm.view.get("service", task.serviceId)?.specVersion?.index;
-      return `${taskName(task)} is ${reasonOf(task)} of version ${version}`;
-    });
-  swarm.onLasting(MAX_FETCH_MS, find, fail);
-};
+export const fetchesEnd = neverLasts(MAX_FETCH_MS, (swarm, task) => {
+  if (!awaitsImage(task) || reasonOf(task).includes("failed")) return false;
+  return `${taskName(task)} is ${reasonOf(task)} of version ${swarm.serviceOf(task)?.specVersion?.index}`;
+});

@@ -21,6 +21,21 @@ export const allOf =
     for (const part of parts) part(swarm, fail);
   };
 
+/** A description of what is wrong, if anything is. */
+type Finding = string | false | undefined;
+
+/** A prompt leader ends each such finding by itself, whatever happens to the nodes. */
+export const neverOverdue =
+  (find: (swarm: Observer, task: Task, service: Service) => Finding): Invariant =>
+  (swarm, fail) =>
+    swarm.onOverdue((it) => swarm.view.tasksOfService(it.id).flatMap((task) => find(swarm, task, it) || []), fail);
+
+/** No such finding lasts for `ms` without a fault. */
+export const neverLasts =
+  (ms: number, find: (swarm: Observer, task: Task) => Finding): Invariant =>
+  (swarm, fail) =>
+    swarm.onLasting(ms, () => swarm.view.all("task").flatMap((task) => find(swarm, task) || []), fail);
+
 /** From a change until a prompt leader has written its response. */
 export const REACTION_MS = 300;
 
@@ -34,6 +49,8 @@ export const hasFailed = (task: Task): boolean => [TaskState.FAILED, TaskState.R
 export const hasExited = (task: Task): boolean => hasFailed(task) || stateOf(task) === TaskState.COMPLETE;
 export const isSameVersion = (a: Task | Service, b: Task | Service | undefined): boolean =>
   a.specVersion?.index === b?.specVersion?.index;
+export const isLaterVersion = (a: Task, b: Task): boolean =>
+  (a.specVersion?.index ?? 0n) > (b.specVersion?.index ?? 0n);
 export const isDown = (node: Node | undefined): boolean => !node || node.status?.state === NodeStatus_State.DOWN;
 export const isDraining = (node: Node | undefined): boolean => node?.spec?.availability === NodeSpec_Availability.DRAIN;
 export const isActive = (node: Node | undefined): boolean =>
@@ -206,6 +223,21 @@ export class Observer {
     );
   }
 
+  onNewTask(listener: (task: Task, service: Service) => void): void {
+    this.onTask((task, old) => {
+      const service = !old && this.serviceOf(task);
+      if (service) listener(task, service);
+    });
+  }
+
+  /** Reports each running task that gets this desired state while its service exists. */
+  onStop(desiredState: TaskState, listener: (task: Task, service: Service) => void): void {
+    this.onTask((task, old) => {
+      const service = old && isUp(old) && task.desiredState === desiredState && this.serviceOf(task);
+      if (service) listener(task, service);
+    });
+  }
+
   onAssignment(listener: (task: Task) => void): void {
     this.onTask(
       (task, old) => stateOf(task) === TaskState.ASSIGNED && stateOf(old) < TaskState.ASSIGNED && listener(task),
@@ -253,6 +285,15 @@ export class Observer {
   /** Whether the last fault ended so long ago that all nodes have reconnected. */
   isCalm(): boolean {
     return this.now > this.cluster.faultyUntil + 20_000;
+  }
+
+  serviceOf({ serviceId }: Task): Service | undefined {
+    return this.view.get("service", serviceId);
+  }
+
+  /** When the service got the version that it has. */
+  deployedAt(service: Service): number {
+    return this.services.lastBecame(service.id, (stored) => isSameVersion(service, stored));
   }
 
   taskOf({ taskId }: SimContainer): Task {

@@ -9,6 +9,7 @@ import {
   isPlaced,
   isUp,
   isWanted,
+  neverOverdue,
   type Observer,
   reasonOf,
   taskName,
@@ -46,9 +47,8 @@ const wasPinnedSince = (swarm: Observer, service: Service, at: number): boolean 
   swarm.services.since(service.id, at).every((one) => one && swarm.intentOf(one).definition.stay);
 
 const replacementsCanRun: Invariant = (swarm, fail) =>
-  swarm.onTask((task, old) => {
-    const service = !old && swarm.view.get("service", task.serviceId);
-    const replaced = service && swarm.neighboursOf(task).before.at(-1);
+  swarm.onNewTask((task, service) => {
+    const replaced = swarm.neighboursOf(task).before.at(-1);
     if (!replaced || replaced.desiredState === TaskState.REMOVE || swarm.timesOf(replaced).givenUp < swarm.now) return;
     if (swarm.timesOf(replaced).running >= swarm.decidedSince || swarm.predatesRestore(replaced)) return;
     if (!wasPinnedSince(swarm, service, swarm.decidedSince) || !awaitsItsData(swarm, replaced, service)) return;
@@ -56,17 +56,14 @@ const replacementsCanRun: Invariant = (swarm, fail) =>
       fail(`${taskName(replaced)} is replaced with ${taskName(task)}, which cannot run where its data is`);
   });
 
-const waitsForDataAreShown: Invariant = (swarm, fail) =>
-  swarm.onOverdue((service) => {
-    if (isPaused(service) || isHeldBack(service)) return [];
-    const says = (text = "") => text.includes("to be moved or released");
-    return swarm.view.tasksOfService(service.id).flatMap((task) => {
-      if (!isUp(task) || !swarm.isAvailable(task.nodeId) || swarm.neighboursOf(task).after.some(isLive)) return [];
-      const waits = awaitsItsData(swarm, task, service);
-      if (waits === says(reasonOf(task)) && (!waits || says(service.updateStatus?.message))) return [];
-      return `${taskName(task)} ${waits ? "waits" : "does not wait"} for its data, and shows "${reasonOf(task)}"`;
-    });
-  }, fail);
+const waitsForDataAreShown = neverOverdue((swarm, task, service) => {
+  if (isPaused(service) || isHeldBack(service)) return false;
+  if (!isUp(task) || !swarm.isAvailable(task.nodeId) || swarm.neighboursOf(task).after.some(isLive)) return false;
+  const says = (text = "") => text.includes("to be moved or released");
+  const waits = awaitsItsData(swarm, task, service);
+  if (waits === says(reasonOf(task)) && (!waits || says(service.updateStatus?.message))) return false;
+  return `${taskName(task)} ${waits ? "waits" : "does not wait"} for its data, and shows "${reasonOf(task)}"`;
+});
 
 /** Only its own node can run a pinned slot, so no task without a pin takes the room that it needs there. */
 export const pinnedSlotsKeepTheirRoom: Invariant = (swarm, fail) =>
@@ -107,12 +104,11 @@ export const deploysKeepPinnedSlotsRunning = allOf(replacementsCanRun, waitsForD
 
 /** A new replica that shares a local volume goes to a node where another replica has it, never to an empty copy. */
 export const newReplicasJoinSharedVolumes: Invariant = (swarm, fail) => {
-  const allPinsInForce = () => swarm.pins;
   // An assignment writes its own pin, so it is judged by the pins before its commit.
-  let earlierPins = allPinsInForce();
+  let earlierPins = swarm.pins;
   let latestPins = earlierPins;
   swarm.onAssignment((task) => {
-    const service = swarm.view.get("service", task.serviceId);
+    const service = swarm.serviceOf(task);
     if (!service || !joinsItsReplicas(task) || !wasPinnedSince(swarm, service, swarm.decidedSince)) return;
     // The label may have changed while the task waited.
     const hasLostLabel = ({ spec }: Service) => !joinsItsReplicas({ ...task, serviceAnnotations: spec?.annotations });
@@ -128,7 +124,7 @@ export const newReplicasJoinSharedVolumes: Invariant = (swarm, fail) => {
   });
   const remember = () => {
     earlierPins = latestPins;
-    latestPins = allPinsInForce();
+    latestPins = swarm.pins;
   };
   swarm.cluster.commits.on(remember);
   swarm.cluster.restored.on(remember);

@@ -15,6 +15,7 @@ import {
   isSameVersion,
   isUp,
   isWanted,
+  neverOverdue,
   type Observer,
   REACTION_MS,
   reasonOf,
@@ -26,11 +27,13 @@ import {
   fits,
   groupOf,
   isOutdated,
+  isVolumeTaken,
   joinsItsReplicas,
   meetsConstraints,
   missingBindSource,
   mountSourceOf,
   obstacleOn,
+  pinsOf,
   recentTasksOn,
   reservationOf,
   wasJustWanted,
@@ -67,13 +70,8 @@ function mayFollowData(swarm: Observer, task: Task): boolean {
   const isRelated = (one: Task) =>
     swarm.slotOf(one) === swarm.slotOf(task) ||
     ((one.serviceId !== task.serviceId || joinsItsReplicas(task)) && mountSourceOf(one) === mountSourceOf(task));
-  // No task may start on a volume that is being moved, or that a job has for itself.
-  const isTaken = swarm.volumeMoves
-    .since("", swarm.decidedSince)
-    .some((moves) => moves?.some(({ volumes }) => volumes.includes(mountSourceOf(task))));
-  return (
-    isTaken || swarm.didSince(0, "restore") || swarm.tasks.values().some((one) => one.id !== task.id && isRelated(one))
-  );
+  if (isVolumeTaken(swarm, task) || swarm.didSince(0, "restore")) return true;
+  return swarm.tasks.values().some((one) => one.id !== task.id && isRelated(one));
 }
 
 /** By zone if the spec asks for that, then by the service's tasks on the node, then by all of its tasks. */
@@ -147,26 +145,19 @@ function isEmptier(swarm: Observer, task: Task, nodeId: string, comparesTotals: 
     : replicas(there) < replicas(here);
 }
 
-export const misplacedTasksAreEvicted: Invariant = (swarm, fail) =>
-  swarm.onOverdue(
-    (service) =>
-      swarm.view.tasksOfService(service.id).flatMap((task) => {
-        const node = swarm.view.get("node", task.nodeId);
-        if (!isUp(task) || !isActive(node) || meetsConstraints(task.spec, node)) return [];
-        if (awaitsItsData(swarm, task, service)) return [];
-        // A change of the spec is left to its update.
-        const since = swarm.nodes.lastBecame(task.nodeId, (one) => zoneOf(one) === zoneOf(node));
-        if (swarm.services.since(service.id, since).some((one) => meetsConstraints(one?.spec?.task, node))) return [];
-        return `${taskName(task)} stays on ${task.nodeId}, which no longer meets its constraints`;
-      }),
-    fail,
-  );
+export const misplacedTasksAreEvicted = neverOverdue((swarm, task, service) => {
+  const node = swarm.view.get("node", task.nodeId);
+  if (!isUp(task) || !isActive(node) || meetsConstraints(task.spec, node)) return false;
+  if (awaitsItsData(swarm, task, service)) return false;
+  // A change of the spec is left to its update.
+  const since = swarm.nodes.lastBecame(task.nodeId, (one) => zoneOf(one) === zoneOf(node));
+  if (swarm.services.since(service.id, since).some((one) => meetsConstraints(one?.spec?.task, node))) return false;
+  return `${taskName(task)} stays on ${task.nodeId}, which no longer meets its constraints`;
+});
 
 /** Whether the task needs the room that another pinned slot keeps on the node between two of its tasks. */
 function takesKeptRoom(swarm: Observer, task: Task, nodeId: string): boolean {
-  const pins = swarm.pins.filter((pin) => pin.nodeId === nodeId && !pin.provisional);
-  const isPinnedHere = ({ serviceAnnotations, slot }: Task) =>
-    pins.some((pin) => pin.serviceName === serviceAnnotations?.name && pin.slot === slot);
+  const isPinnedHere = (one: Task) => pinsOf(swarm, one).some((pin) => pin.nodeId === nodeId && !pin.provisional);
   if (isPinnedHere(task)) return false;
   const placed = swarm.view.tasksOfNode(nodeId).filter(isPlaced);
   const awaited = swarm.view
@@ -176,35 +167,27 @@ function takesKeptRoom(swarm: Observer, task: Task, nodeId: string): boolean {
   return obstacleOn(swarm.view.get("node", nodeId), task, [...placed, ...awaited]) !== undefined;
 }
 
-export const refusalsAreTrue: Invariant = (swarm, fail) =>
-  swarm.onOverdue(
-    (service) =>
-      swarm.view.tasksOfService(service.id).flatMap((task) => {
-        if (!isLive(task) || !reasonOf(task).startsWith("no suitable node")) return [];
-        if (swarm.intentOf(task).name === JOB)
-          return swarm.view.all("cluster")[0]?.volumeMoves.length
-            ? []
-            : `${taskName(task)} does not name the volume that it waits for`;
-        const lacking =
-          reasonOf(task)
-            .toLowerCase()
-            .match(/\b(?:cpu|memory|gpu)/g) ?? [];
-        if (lacking.some((one) => one !== reservationOf(task)))
-          return `${taskName(task)} has not reserved all of this: ${reasonOf(task)}`;
-        // Only a search shows that an external volume needs no pin.
-        const { stay, mount } = swarm.intentOf(task).definition;
-        const maySearch = stay || mount === "external volume";
-        // The search before a first pin waits 4 s for the host's former node, and the task keeps its status meanwhile.
-        if (maySearch && swarm.didSince(swarm.now - 8_000, "rejoin")) return [];
-        const node = swarm.view
-          .all("node")
-          .find(({ id }) => (task.nodeId || id) === id && fits(swarm, task, id) && !takesKeptRoom(swarm, task, id));
-        // It waits as long for a node that has just returned.
-        if (node && maySearch && !swarm.isAvailable(node.id, 4_000)) return [];
-        return node ? `${taskName(task)} has ${reasonOf(task)}, although ${node.id} could take it` : [];
-      }),
-    fail,
-  );
+export const refusalsAreTrue = neverOverdue((swarm, task) => {
+  const reason = reasonOf(task);
+  if (!isLive(task) || !reason.startsWith("no suitable node")) return false;
+  const moves = swarm.view.all("cluster")[0]?.volumeMoves ?? [];
+  if (swarm.intentOf(task).name === JOB)
+    return moves.length === 0 && `${taskName(task)} does not name the volume that it waits for`;
+  const lacking = reason.toLowerCase().match(/\b(?:cpu|memory|gpu)/g) ?? [];
+  if (lacking.some((one) => one !== reservationOf(task)))
+    return `${taskName(task)} has not reserved all of this: ${reason}`;
+  // Only a search shows that an external volume needs no pin.
+  const { stay, mount } = swarm.intentOf(task).definition;
+  const maySearch = stay || mount === "external volume";
+  // The search before a first pin waits 4 s for the host's former node, and the task keeps its status meanwhile.
+  if (maySearch && swarm.didSince(swarm.now - 8_000, "rejoin")) return false;
+  const node = swarm.view
+    .all("node")
+    .find(({ id }) => (task.nodeId || id) === id && fits(swarm, task, id) && !takesKeptRoom(swarm, task, id));
+  // It waits as long for a node that has just returned.
+  if (!node || (maySearch && !swarm.isAvailable(node.id, 4_000))) return false;
+  return `${taskName(task)} has ${reason}, although ${node.id} could take it`;
+});
 
 /** After the planned moves, no further one would improve a service's spread, or else the nodes' totals. */
 export const rebalancesEvenOutTheSpread: Invariant = (swarm, fail) =>
@@ -227,16 +210,10 @@ export const rebalancesEvenOutTheSpread: Invariant = (swarm, fail) =>
     const tasksOn = ({ id }: Node) => tasks.filter((task) => hostOf(task) === hostNameOf(id));
     for (const from of nodes.filter(isActive)) {
       for (const task of tasksOn(from)) {
-        const service = swarm.view.get("service", task.serviceId);
+        const service = swarm.serviceOf(task);
         const isKept = kept.some((one) => one.service === task.serviceAnnotations?.name);
-        if (
-          !service ||
-          isKept ||
-          swarm.intentOf(task).definition.mode ||
-          reservationOf(task) ||
-          isOutdated(task, service)
-        )
-          continue;
+        if (!service || isKept || isOutdated(task, service)) continue;
+        if (swarm.intentOf(task).definition.mode || reservationOf(task)) continue;
         const replicasOn = (...some: Node[]) =>
           some.flatMap(tasksOn).filter(({ serviceId }) => serviceId === service.id).length;
         const inZone = (node: Node) => replicasOn(...nodes.filter((one) => zoneOf(one) === zoneOf(node)));

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isOnDrainedNode, isRebalanced, mustStopAtOnce, onReplacement, onTurn, wasWorking } from "./causes.ts";
+import { onTurn } from "./causes.ts";
 import {
   hasExited,
   type Invariant,
@@ -37,7 +37,7 @@ export const lostNodesBlockNoUpdate: Invariant = (swarm, fail) =>
     };
     const slots = swarm.slotsOf(service);
     const others = slots.filter((slot) => !isStuck(slot));
-    const changedAt = swarm.services.lastBecame(service.id, (stored) => isSameVersion(service, stored));
+    const changedAt = swarm.deployedAt(service);
     const isIdle = (slot: Task[]) => {
       const last = slot.at(-1) as Task;
       const idleAt =
@@ -50,7 +50,8 @@ export const lostNodesBlockNoUpdate: Invariant = (swarm, fail) =>
       : [];
   }, fail);
 
-export const thePauseHolds: Invariant = (swarm, fail) => {
+/** `everyStopHasACause` keeps a paused update from replacing a working task. */
+export const thePauseHolds: Invariant = (swarm, fail) =>
   swarm.onService((service, old) => {
     if (old && isPaused(old) && !isPaused(service) && isSameVersion(service, old) && !isRollingBack(service)) {
       fail(`the paused update of ${service.spec?.annotations?.name} resumes by itself`);
@@ -62,12 +63,6 @@ export const thePauseHolds: Invariant = (swarm, fail) => {
       fail(`scaling resumes a failed release, which ${taskName(survivor)} has survived`);
     }
   });
-  onReplacement(swarm, (_, replaced, service) => {
-    if (!swarm.recentServices(service.id).every(isPaused) || !wasWorking(swarm, replaced)) return;
-    if (mustStopAtOnce(swarm, replaced) || isOnDrainedNode(swarm, replaced) || isRebalanced(replaced)) return;
-    fail(`${taskName(replaced)} is replaced while the update is paused`);
-  });
-};
 
 /** The invariants of the budget and the failure action cover the other settings. */
 export const rollbacksFollowTheirConfig: Invariant = (swarm, fail) => {

@@ -10,11 +10,13 @@ import {
   isActive,
   isDown,
   isDraining,
+  isLaterVersion,
   isLive,
   isPlaced,
   isSameVersion,
   isUp,
   isWanted,
+  neverOverdue,
   type Observer,
   stateOf,
   taskName,
@@ -78,79 +80,49 @@ const hasLaterVersionOpenedVolume = (swarm: Observer, task: Task): boolean =>
   isStateful(task) &&
   swarm
     .historyOf(task.serviceId)
-    .some(
-      (other) =>
-        (other.specVersion?.index ?? 0n) > (task.specVersion?.index ?? 0n) &&
-        swarm.containers.has(other.id) &&
-        mountSourcesOf(other).some((source) => mountSourcesOf(task).includes(source)),
-    );
+    .filter((other) => isLaterVersion(other, task) && swarm.containers.has(other.id))
+    .some((other) => mountSourcesOf(other).some((source) => mountSourcesOf(task).includes(source)));
 
 /** A task waits for its predecessors, and after an exit for the restart delay, but for nothing else. */
-export const waitingTasksStart: Invariant = (swarm, fail) =>
-  swarm.onOverdue(
-    (service) =>
-      swarm.view.tasksOfService(service.id).flatMap((task) => {
-        if (task.desiredState !== TaskState.READY) return [];
-        // An earlier version must not open the copy of its volume that a later one has, so it first needs a node.
-        if (task.keptVersion && task.nodeId === "" && hasLaterVersionOpenedVolume(swarm, task)) return [];
-        const before = swarm.neighboursOf(task).before.flatMap(({ id }) => swarm.view.get("task", id) ?? []);
-        const isRecent = (at: number, ms: number) => swarm.now < Math.max(at, swarm.cluster.slowUntil) + ms;
-        const isAwaited = (one: Task) => {
-          if (!isPlaced(one)) return false;
-          if (isWanted(one) && isStateful(one) && stateOf(task) < TaskState.READY) return true;
-          if (isDown(swarm.view.get("node", one.nodeId)))
-            return isRecent(
-              Math.max(swarm.timesOf(task).created, swarm.nodes.lastBecame(one.nodeId, isDown)),
-              failoverDelayOf(swarm, one, service, false),
-            );
-          return (
-            isStateful(one) ||
-            !swarm.isAvailable(one.nodeId, STOP_WAIT_MS) ||
-            isRecent(Math.max(swarm.timesOf(task).created, swarm.timesOf(one).givenUp), STOP_WAIT_MS)
-          );
-        };
-        // The delay outlasts the deletion of the task that has exited.
-        const isDelayed = swarm
-          .neighboursOf(task)
-          .before.some(
-            (one) =>
-              hasExited(one) &&
-              (!isOutdated(one, service) || isSameVersion(one, task)) &&
-              isRecent(Math.max(swarm.timesOf(task).created, swarm.timesOf(one).ended), restartDelayOf(task)),
-          );
-        return isDelayed || before.some(isAwaited) ? [] : `${taskName(task)} is not told to start`;
-      }),
-    fail,
-  );
+export const waitingTasksStart = neverOverdue((swarm, task, service) => {
+  if (task.desiredState !== TaskState.READY) return false;
+  // An earlier version must not open the copy of its volume that a later one has, so it first needs a node.
+  if (task.keptVersion && task.nodeId === "" && hasLaterVersionOpenedVolume(swarm, task)) return false;
+  const isRecent = (at: number, ms: number) =>
+    swarm.now < Math.max(at, swarm.timesOf(task).created, swarm.cluster.slowUntil) + ms;
+  const isAwaited = (one: Task | undefined) => {
+    if (!one || !isPlaced(one)) return false;
+    if (isWanted(one) && isStateful(one) && stateOf(task) < TaskState.READY) return true;
+    if (isDown(swarm.view.get("node", one.nodeId)))
+      return isRecent(swarm.nodes.lastBecame(one.nodeId, isDown), failoverDelayOf(swarm, one, service, false));
+    if (isStateful(one) || !swarm.isAvailable(one.nodeId, STOP_WAIT_MS)) return true;
+    return isRecent(swarm.timesOf(one).givenUp, STOP_WAIT_MS);
+  };
+  // The delay outlasts the deletion of the task that has exited.
+  const delaysIt = (one: Task) =>
+    hasExited(one) &&
+    (!isOutdated(one, service) || isSameVersion(one, task)) &&
+    isRecent(swarm.timesOf(one).ended, restartDelayOf(task));
+  const { before } = swarm.neighboursOf(task);
+  const mayWait = before.some((one) => delaysIt(one) || isAwaited(swarm.view.get("task", one.id)));
+  return !mayWait && `${taskName(task)} is not told to start`;
+});
 
 /** `everyStopHasACause` has the lower bounds. */
-export const failoversAndDrainsEndInTime: Invariant = (swarm, fail) =>
-  swarm.onOverdue(
-    (service) =>
-      swarm.view.tasksOfService(service.id).flatMap((task) => {
-        const node = swarm.view.get("node", task.nodeId);
-        if (!isLive(task) || !isPlaced(task) || isActive(node)) return [];
-        const elapsed = (state: typeof isDown) =>
-          swarm.now - Math.max(swarm.nodes.lastBecame(task.nodeId, state), swarm.cluster.slowUntil);
-        if (
-          isDraining(node) &&
-          (isDown(node) || !isUp(task) || task.jobIteration || elapsed(isDraining) > drainDeadlineOf(node))
-        )
-          return `${taskName(task)} may not stay on the drained node ${task.nodeId}`;
-        const hasOtherNode = swarm.view
-          .all("node")
-          .some(({ id }) =>
-            swarm.nodes
-              .since(id, swarm.nodes.lastBecame(task.nodeId, isDown))
-              .every((one) => couldTakeOver(one, service)),
-          );
-        const needsSuccessor =
-          !swarm.intentOf(task).definition.mode && !neverRestarts(task) && swarm.neighboursOf(task).after.length === 0;
-        // Docker doubles its timeout after an election.
-        const windowMs = needsSuccessor ? 0 : 2 * RETURN_MS;
-        return isDown(node) && elapsed(isDown) > Math.max(windowMs, failoverDelayOf(swarm, task, service, hasOtherNode))
-          ? `${taskName(task)} is kept on ${task.nodeId} beyond its failover delay`
-          : [];
-      }),
-    fail,
-  );
+export const failoversAndDrainsEndInTime = neverOverdue((swarm, task, service) => {
+  const node = swarm.view.get("node", task.nodeId);
+  if (!isLive(task) || !isPlaced(task) || isActive(node)) return false;
+  const became = (state: typeof isDown) => swarm.nodes.lastBecame(task.nodeId, state);
+  const elapsed = (state: typeof isDown) => swarm.now - Math.max(became(state), swarm.cluster.slowUntil);
+  const mustLeave = isDown(node) || !isUp(task) || task.jobIteration || elapsed(isDraining) > drainDeadlineOf(node);
+  if (isDraining(node) && mustLeave) return `${taskName(task)} may not stay on the drained node ${task.nodeId}`;
+  const hasOtherNode = swarm.view
+    .all("node")
+    .some(({ id }) => swarm.nodes.since(id, became(isDown)).every((one) => couldTakeOver(one, service)));
+  const needsSuccessor =
+    !swarm.intentOf(task).definition.mode && !neverRestarts(task) && swarm.neighboursOf(task).after.length === 0;
+  // Docker doubles its timeout after an election.
+  const delayMs = Math.max(needsSuccessor ? 0 : 2 * RETURN_MS, failoverDelayOf(swarm, task, service, hasOtherNode));
+  if (!isDown(node) || elapsed(isDown) <= delayMs) return false;
+  return `${taskName(task)} is kept on ${task.nodeId} beyond its failover delay`;
+});

@@ -40,15 +40,9 @@ export const slotsAreFilled: Invariant = (swarm, fail) =>
     };
     const filled = slots.filter((slot) => slot.some(isWanted) || isFinished(slot));
     if (isGlobal(definition)) {
-      return swarm.view
-        .all("node")
-        .filter(
-          (node) =>
-            isActive(node) &&
-            meetsConstraints(service.spec?.task, node) &&
-            !filled.some(([task]) => task?.nodeId === node.id),
-        )
-        .map(({ id }) => `${name} has no task on ${id}`);
+      const due = swarm.view.all("node").filter((node) => isActive(node) && meetsConstraints(service.spec?.task, node));
+      const empty = due.filter(({ id }) => !filled.some(([task]) => task?.nodeId === id));
+      return empty.map(({ id }) => `${name} has no task on ${id}`);
     }
     const isRight =
       filled.length >= replicasOf(service) && slots.filter((slot) => slot.some(isWanted)).length <= replicasOf(service);
@@ -57,9 +51,7 @@ export const slotsAreFilled: Invariant = (swarm, fail) =>
 
 /** Pins aside, no working replica is removed while a broken one stays. */
 const workingSlotsAreKept: Invariant = (swarm, fail) =>
-  swarm.onTask((task, old) => {
-    const service = swarm.view.get("service", task.serviceId);
-    if (!service || !old || !isUp(old) || task.desiredState !== TaskState.REMOVE) return;
+  swarm.onStop(TaskState.REMOVE, (task, service) => {
     const { mode, stay } = swarm.intentOf(service).definition;
     if (mode || stay || !workedAt(swarm, task, swarm.decidedSince) || !swarm.isAvailable(task.nodeId)) return;
     const broken = swarm.slotHistoriesOf(service).find((slot) => {
@@ -74,9 +66,8 @@ const workingSlotsAreKept: Invariant = (swarm, fail) =>
   });
 
 const removalsFollowTheOrder: Invariant = (swarm, fail) =>
-  swarm.onTask((task, old) => {
-    const service = swarm.view.get("service", task.serviceId);
-    if (!service || !old || !isUp(old) || task.desiredState !== TaskState.REMOVE || !swarm.isPrompt()) return;
+  swarm.onStop(TaskState.REMOVE, (task, service) => {
+    if (!swarm.isPrompt()) return;
     const { mode, stay } = swarm.intentOf(service).definition;
     const kept = swarm
       .slotsOf(service)
@@ -113,9 +104,8 @@ export const jobsKeepToTheirCounts: Invariant = (swarm, fail) => {
     const completed = tasks.filter((task) => isWanted(task) && stateOf(task) === TaskState.COMPLETE).length;
     return { live: tasks.filter(isLive).length, due: Math.min(maxConcurrent, replicas - completed) };
   };
-  swarm.onTask((task, old) => {
-    const service = !old && swarm.view.get("service", task.serviceId);
-    const { live = 0, due = 0 } = (service && limitsOf(service)) || {};
+  swarm.onNewTask((task, service) => {
+    const { live = 0, due = 0 } = limitsOf(service) ?? {};
     if (live > due) fail(`with ${taskName(task)}, the job has ${live} tasks instead of ${due}`);
   });
   swarm.onOverdue((service) => {
@@ -130,19 +120,15 @@ export const jobsKeepToTheirCounts: Invariant = (swarm, fail) => {
 export const historyIsKeptAndBounded: Invariant = (swarm, fail) => {
   const limit = () => Number(swarm.view.all("cluster")[0]?.spec?.orchestration?.taskHistoryRetentionLimit);
   swarm.cluster.changes.on(({ kind, action, object: task }) => {
-    if (kind !== "task" || action !== "remove" || !swarm.view.get("service", task.serviceId)) return;
+    if (kind !== "task" || action !== "remove" || !swarm.serviceOf(task)) return;
     if (isPlaced(task)) fail(`${taskName(task)} is deleted before it has stopped`);
     if (task.desiredState === TaskState.REMOVE || stateOf(task) === TaskState.ORPHANED) return;
     const { before, after } = swarm.neighboursOf(task);
     const failedFetches = swarm
       .historyOf(task.serviceId)
       .filter((one) => one.id !== task.id && swarm.isFailedFetch(one) && swarm.slotOf(one) === swarm.slotOf(task));
-    if (
-      failedFetches.length + after.length + before.filter(({ id }) => swarm.view.get("task", id)).length <
-        limit() - 1 &&
-      swarm.isPrompt()
-    )
-      fail(`${taskName(task)} is deleted from a short history`);
+    const kept = failedFetches.length + after.length + before.filter(({ id }) => swarm.view.get("task", id)).length;
+    if (kept < limit() - 1 && swarm.isPrompt()) fail(`${taskName(task)} is deleted from a short history`);
   });
   // As in Docker, a slot keeps a task for each restart attempt, and its last one under any limit.
   const mostKept = ([task]: Task[]) =>

@@ -1,24 +1,16 @@
 /** `skein compose stop`, `start` and `restart`. */
 import { isDeepStrictEqual } from "node:util";
 import { fullName } from "../scenario/workload.ts";
-import { allOf, type Invariant, isPlaced, isWanted, taskName } from "./observer.ts";
+import { allOf, type Invariant, isPlaced, isWanted, neverOverdue, taskName } from "./observer.ts";
 
 const getsNoNode: Invariant = (swarm, fail) =>
   swarm.onAssignment((task) => {
-    if (swarm.view.get("service", task.serviceId)?.stopped)
-      fail(`${taskName(task)} is assigned, but its service is stopped`);
+    if (swarm.serviceOf(task)?.stopped) fail(`${taskName(task)} is assigned, but its service is stopped`);
   });
 
-const keepsNoTask: Invariant = (swarm, fail) =>
-  swarm.onOverdue(
-    ({ id, stopped }) =>
-      swarm.view
-        .tasksOfService(id)
-        .flatMap((task) =>
-          stopped && isWanted(task) && isPlaced(task) ? `${taskName(task)} is not told to stop` : [],
-        ),
-    fail,
-  );
+const keepsNoTask = neverOverdue(
+  (_, task, { stopped }) => stopped && isWanted(task) && isPlaced(task) && `${taskName(task)} is not told to stop`,
+);
 
 /** A script copies the data as soon as the command has returned. */
 const isReportedTruly: Invariant = (swarm, fail) =>

@@ -1,7 +1,7 @@
 /** What the manual says that a spec means. A task's own spec counts where it may differ from its service's. */
 import { isDeepStrictEqual } from "node:util";
 import type { Duration } from "@bufbuild/protobuf/wkt";
-import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   RestartPolicy_RestartCondition,
@@ -66,6 +66,10 @@ export const isHeldBack = ({ updateStatus }: Service): boolean =>
   updateStatus?.message.includes("skein.after") === true;
 export const isRollingOut = (service: Service): boolean =>
   isRollingBack(service) || (service.updateStatus?.state === UPDATING && !isHeldBack(service));
+
+/** The task that the failure action has applied to. */
+export const culpritOf = (swarm: Observer, { updateStatus }: Service): Task | undefined =>
+  swarm.tasks.get(/termination of task (\w+)/.exec(updateStatus?.message ?? "")?.[1] ?? "");
 
 /** The settings of the service's updates and moves, or of its rollbacks. */
 export function rolloutOf(swarm: Observer, service: Service, isRollback = isRollingBack(service)) {
@@ -134,13 +138,23 @@ export const meetsConstraints = (spec: TaskSpec | undefined, node: Node | undefi
     constraints[one as keyof typeof constraints](hostNameOf(node.id), zoneOf(node)),
   );
 
+export const pinsOf = (swarm: Observer, task: Task): VolumePin[] =>
+  swarm.pins.filter(({ serviceName, slot }) => serviceName === task.serviceAnnotations?.name && slot === task.slot);
+
+/** The volume moves and backup jobs that the leader may have seen. */
+export const recentMoves = (swarm: Observer, since = swarm.decidedSince): VolumeMove[] =>
+  swarm.volumeMoves.since("", since).flatMap((moves) => moves ?? []);
+
+/** No task may start on a volume that is being moved, or that a job has for itself. */
+export const isVolumeTaken = (swarm: Observer, task: Task): boolean =>
+  recentMoves(swarm).some(({ volumes }) => volumes.includes(mountSourceOf(task)));
+
 /** Whether the service's constraints, unlike the task's, exclude the node to which the task's slot is pinned. */
 export function awaitsItsData(swarm: Observer, task: Task, service: Service): boolean {
   const { stay, mode } = swarm.intentOf(service).definition;
   const spec = service.spec?.task;
   if (!stay || mode || isDeepStrictEqual(task.spec?.placement?.constraints, spec?.placement?.constraints)) return false;
-  return swarm.pins.some(({ serviceName, slot, source, nodeId }) => {
-    if (serviceName !== service.spec?.annotations?.name || slot !== task.slot) return false;
+  return pinsOf(swarm, task).some(({ source, nodeId }) => {
     if (!mountSourcesOf({ ...task, spec }).includes(source) || (task.nodeId || nodeId) !== nodeId) return false;
     const node = swarm.view.get("node", nodeId);
     return node !== undefined && !meetsConstraints(spec, node);
@@ -219,10 +233,13 @@ export function fits(
   return swarm.recentNodes(nodeId).every((node) => !obstacleOn(node, task, others, (one) => wasJustWanted(swarm, one)));
 }
 
+/** The states of its service that the task's creation may have been decided in. */
+export const servicesAtCreation = (swarm: Observer, task: Task): (Service | undefined)[] =>
+  swarm.services.between(task.serviceId, swarm.timesOf(task).created - REACTION_MS, swarm.timesOf(task).created);
+
 /** Whether the task certainly continues an earlier version because a rollout is on trial. Such a restart uses no attempt. */
 function wasKeptForTrial(swarm: Observer, task: Task): boolean {
-  const { created } = swarm.timesOf(task);
-  return swarm.services.between(task.serviceId, created - REACTION_MS, created).every((service) => {
+  return servicesAtCreation(swarm, task).every((service) => {
     if (!service || service.jobStatus || !isOutdated(task, service)) return false;
     const { after, stay } = swarm.intentOf(service).definition;
     return !after && !stay;

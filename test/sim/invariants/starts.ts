@@ -76,7 +76,7 @@ export const firstPinsFindTheirVolume: Invariant = (swarm, fail) => {
         meetsConstraints(task.spec, swarm.view.get("node", nodeId)),
     );
     // The slots of a job are numbered from 0. The further slots spread, even while the first one waits for its node.
-    const firstSlot = swarm.view.get("service", task.serviceId)?.spec?.mode.case === "replicatedJob" ? 0n : 1n;
+    const firstSlot = swarm.serviceOf(task)?.spec?.mode.case === "replicatedJob" ? 0n : 1n;
     if (task.slot === firstSlot && holders.length > 0 && swarm.cluster.host(task.nodeId).disk.rowsOf(volume) === 0) {
       fail(`${taskName(task)} is pinned to ${task.nodeId}, although ${holders[0]?.name} has volume ${volume}`);
     }

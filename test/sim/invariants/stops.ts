@@ -43,7 +43,7 @@ import {
 import { mayAwaitTrial, wasCutOff } from "./trials.ts";
 
 function isRemoved(swarm: Observer, task: Task): boolean {
-  if (!swarm.view.get("service", task.serviceId)) return true;
+  if (!swarm.serviceOf(task)) return true;
   const services = swarm.recentServices(task.serviceId);
   if (task.jobIteration) return services.some((service) => !isSameVersion(task, service));
   const others = new Set(
@@ -175,7 +175,7 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
       if (isFetching(task)) return true;
       if (isUpdate && isOutdated(task, service)) return false;
       const restMs = Math.max(delayMs, task.origin?.requestedAt ? monitorMs : 0);
-      const changedAt = swarm.services.lastBecame(service.id, (one) => isSameVersion(service, one));
+      const changedAt = swarm.deployedAt(service);
       // A leader cannot determine the age of a timestamp from a faster clock, so it counts from when a move needs it:
       // the move's request, or the return of the task's node.
       const isAhead =
@@ -185,13 +185,9 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
       return swarm.now < Math.max(Math.min(running, ended, givenUp), swarm.cluster.slowUntil, changedAt) + restMs;
     };
     const slots = [...Map.groupBy(swarm.historyOf(service.id), (task) => swarm.slotOf(task)).values()];
-    const [queued] = slots.flatMap((slot) =>
-      slot
-        .slice(-1)
-        .filter(
-          (task) => isUp(task) && isDue(task) && !isFetching(task) && !awaitsRoom(task) && !swarm.predatesRestore(task),
-        ),
-    );
+    const queued = slots
+      .flatMap((slot) => slot.slice(-1))
+      .find((task) => isUp(task) && isDue(task) && !isFetching(task) && !awaitsRoom(task));
     const hasSuccessor = (slot: Task[]) => slot.slice(0, -1).some(isWanted);
     const busy = slots.filter((slot) => slot.some(hasTurn) || hasSuccessor(slot)).length;
     const isUncertain = slots.flat().some((task) => swarm.predatesRestore(task));
@@ -227,13 +223,8 @@ export const stopFirstTasksDoNotOverlap: Invariant = (swarm, fail) => {
   });
   swarm.onContainer("start", (_, task) => {
     const old = swarm.view.get("task", predecessors.get(task.id)?.id ?? "");
-    if (
-      !old ||
-      !isPlaced(old) ||
-      swarm.predatesRestore(old) ||
-      swarm.wasLost(old.nodeId, swarm.timesOf(task).created - REACTION_MS)
-    )
-      return;
+    if (!old || !isPlaced(old) || swarm.predatesRestore(old)) return;
+    if (swarm.wasLost(old.nodeId, swarm.timesOf(task).created - REACTION_MS)) return;
     const isUnchanged = swarm.services
       .since(task.serviceId, swarm.timesOf(task).created)
       .every((one) => isSameVersion(task, one));

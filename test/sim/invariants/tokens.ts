@@ -36,7 +36,7 @@ export class Tokens {
     this.#swarm = swarm;
     const { cluster, operator } = swarm;
     swarm.onTask((task, old) => {
-      const [container, service] = [swarm.containers.get(task.id), swarm.view.get("service", task.serviceId)];
+      const [container, service] = [swarm.containers.get(task.id), swarm.serviceOf(task)];
       if (!isUp(task) || (old && isUp(old)) || !container || !service) return;
       this.#forgetUnpinned();
       if (this.#releasing > 0 || !pinOf(swarm, service)) return;
@@ -84,7 +84,7 @@ export class Tokens {
   #write(container: SimContainer): void {
     const swarm = this.#swarm;
     const task = swarm.view.get("task", container.taskId);
-    const service = task && swarm.view.get("service", task.serviceId);
+    const service = task && swarm.serviceOf(task);
     if (!service || !isUp(task) || !pinOf(swarm, service) || swarm.predatesRestore(task)) return;
     // A `start-first` replacement that has begun when its service is pinned may already run elsewhere.
     if (swarm.neighboursOf(task).after.some(({ nodeId }) => nodeId !== "")) return;
@@ -119,7 +119,7 @@ export class Tokens {
   /** A release gives up only the volumes that the named services mount. */
   #forgetVolumesOf(names: readonly (string | undefined)[]): void {
     const tasks = [...this.#swarm.tasks.values()].filter((task) => names.includes(nameOf(task)));
-    const next = tasks.map((task) => ({ ...task, spec: this.#swarm.view.get("service", task.serviceId)?.spec?.task }));
+    const next = tasks.map((task) => ({ ...task, spec: this.#swarm.serviceOf(task)?.spec?.task }));
     const volumes = [...tasks, ...next].flatMap(mountSourcesOf);
     this.#forget(({ volume }) => volumes.includes(volume));
   }

@@ -12,6 +12,7 @@ import {
   isStateful,
   mayBeSameRelease,
   rolloutOf,
+  servicesAtCreation,
   taskLabelsIn,
 } from "./specs.ts";
 
@@ -201,7 +202,7 @@ export function workedAt(swarm: Observer, task: Task, at: number): boolean {
   const { running, ended, givenUp } = swarm.timesOf(task);
   if (running >= at || ended <= at || givenUp < at || task.status?.ending || swarm.predatesRestore(task)) return false;
   const exits = swarm.neighboursOf(task).before.filter(hasExited);
-  const service = swarm.view.get("service", task.serviceId);
+  const service = swarm.serviceOf(task);
   const outlastsTrial = (other: Task) =>
     service !== undefined &&
     swarm.isPrompt(swarm.timesOf(other).created) &&
@@ -211,10 +212,6 @@ export function workedAt(swarm: Observer, task: Task, at: number): boolean {
   const since = Math.max(running, Math.min(at, swarm.cluster.slowUntil));
   return exits.length < 2 || at - since > Math.max(MIN_RECOVERY_MS, 2 * longest) + MARGIN_MS;
 }
-
-/** The states of its service that the task's creation may have been decided in. */
-export const servicesAtCreation = (swarm: Observer, task: Task): (Service | undefined)[] =>
-  swarm.services.between(task.serviceId, swarm.timesOf(task).created - REACTION_MS, swarm.timesOf(task).created);
 
 /** Whether the task was created with another version than the spec's. */
 export const isKept = (swarm: Observer, task: Task): boolean =>

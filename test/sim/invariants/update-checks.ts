@@ -9,6 +9,7 @@ import {
   type Invariant,
   isPlaced,
   isWanted,
+  neverLasts,
   type Observer,
   REACTION_MS,
   taskName,
@@ -73,18 +74,15 @@ const replacementsHaveTheirBindSources: Invariant = (swarm, fail) => {
   });
 };
 
-const waitsForRoomAreTrue: Invariant = (swarm, fail) => {
-  const needlessWaits = (task: Task): string[] => {
-    const service = swarm.view.get("service", task.serviceId);
-    if (!service) return [];
-    const { definition } = swarm.intentOf(service);
-    // A pin or a volume move may rule out any node.
-    if (definition.stay || (isStateful(task) && swarm.view.all("cluster")[0]?.volumeMoves.length)) return [];
-    const nodeIds = isGlobal(definition) ? [task.nodeId] : swarm.view.all("node").map(({ id }) => id);
-    const free = nodeIds.find((nodeId) => fits(swarm, withSpec(task, service), nodeId));
-    return free ? [`${taskName(task)} waits for room, although ${free} can take its update`] : [];
-  };
-  swarm.onLasting(5_000, () => swarm.view.all("task").filter(awaitsRoom).flatMap(needlessWaits), fail);
-};
+const waitsForRoomAreTrue = neverLasts(5_000, (swarm, task) => {
+  const service = awaitsRoom(task) && swarm.serviceOf(task);
+  if (!service) return false;
+  const { definition } = swarm.intentOf(service);
+  // A pin or a volume move may rule out any node.
+  if (definition.stay || (isStateful(task) && swarm.view.all("cluster")[0]?.volumeMoves.length)) return false;
+  const nodeIds = isGlobal(definition) ? [task.nodeId] : swarm.view.all("node").map(({ id }) => id);
+  const free = nodeIds.find((nodeId) => fits(swarm, withSpec(task, service), nodeId));
+  return free && `${taskName(task)} waits for room, although ${free} can take its update`;
+});
 
 export const updatesCheckFirst = allOf(replacementsHaveRoom, replacementsHaveTheirBindSources, waitsForRoomAreTrue);

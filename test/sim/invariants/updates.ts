@@ -24,6 +24,7 @@ import {
 import {
   awaitsData,
   awaitsItsData,
+  culpritOf,
   differsFromSpec,
   isFinal,
   isOutdated,
@@ -32,8 +33,8 @@ import {
   isRollingOut,
   meetsConstraints,
   neverRestarts,
-  RETURN_MS,
   releaseIn,
+  RETURN_MS,
   rolloutOf,
   wasJustWanted,
 } from "./specs.ts";
@@ -41,17 +42,13 @@ import { isCertainlyOnTrial, isCautious, mayAwaitTrial, workedAt } from "./trial
 
 const { COMPLETED, ROLLBACK_COMPLETED, ROLLBACK_STARTED } = UpdateStatus_UpdateState;
 
-/** When the service got the version that it has. */
-const changedAt = (swarm: Observer, service: Service): number =>
-  swarm.services.lastBecame(service.id, (one) => isSameVersion(service, one));
-
 /** Reports the new tasks that an update has put in the place of working ones, and that it must therefore monitor. */
 function trackMonitored(swarm: Observer): (service: Service) => Task[] {
   const ids = new Set<string>();
   onReplacement(swarm, (task, replaced, service) => {
     const isTurn = isRollingOut(service) && isOutdated(replaced, service) && wasWorking(swarm, replaced);
     // The failure of a slot that was broken before counts only later.
-    const counts = !isCautious(swarm, service) || workedAt(swarm, replaced, changedAt(swarm, service) - REACTION_MS);
+    const counts = !isCautious(swarm, service) || workedAt(swarm, replaced, swarm.deployedAt(service) - REACTION_MS);
     if (isTurn && counts && !mustStopAtOnce(swarm, replaced)) ids.add(task.id);
   });
   return (service) =>
@@ -59,7 +56,7 @@ function trackMonitored(swarm: Observer): (service: Service) => Task[] {
       .historyOf(service.id)
       .filter(
         (task) =>
-          ids.has(task.id) && swarm.timesOf(task).created >= changedAt(swarm, service) && !swarm.predatesRestore(task),
+          ids.has(task.id) && swarm.timesOf(task).created >= swarm.deployedAt(service) && !swarm.predatesRestore(task),
       );
 }
 
@@ -76,11 +73,8 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
   swarm.onOverdue((service) => {
     const { name } = swarm.intentOf(service);
     const tasks = swarm.view.tasksOfService(service.id);
-    if (
-      !service.updateStatus &&
-      !service.jobStatus &&
-      tasks.some((task) => isUp(task) && isOutdated(task, service) && swarm.isAvailable(task.nodeId))
-    )
+    const isLeft = (task: Task) => isUp(task) && isOutdated(task, service) && swarm.isAvailable(task.nodeId);
+    if (!service.updateStatus && !service.jobStatus && tasks.some(isLeft))
       return [`the update of ${name} does not begin`];
     if (!isRollingOut(service) || tasks.some((task) => isUp(task) && task.status?.ending)) return [];
     const { monitorMs, delayMs } = rolloutOf(swarm, service);
@@ -90,7 +84,7 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
       .filter(Number.isFinite);
     const isQuiet =
       swarm.now >
-      Math.max(swarm.cluster.slowUntil, changedAt(swarm, service), ...events) + Math.max(monitorMs, delayMs);
+      Math.max(swarm.cluster.slowUntil, swarm.deployedAt(service), ...events) + Math.max(monitorMs, delayMs);
     const hasHadTurn = (task: Task) =>
       swarm.neighboursOf(task).after.some((one) => isSameVersion(one, service) && isFinal(swarm, one));
     const isDue = (task: Task) =>
@@ -123,7 +117,7 @@ function isResumedAfter(swarm: Observer, task: Task, service: Service): boolean 
 const failuresHaveTheirAction: Invariant = (swarm, fail) => {
   const monitoredOf = trackMonitored(swarm);
   swarm.onOverdue((service) => {
-    const since = changedAt(swarm, service);
+    const since = swarm.deployedAt(service);
     const start = swarm.services.since(service.id, since).find((one) => isSameVersion(service, one));
     if (!start || !service.updateStatus || isPaused(service)) return [];
     const { monitorMs, onFailure, failureRatio } = rolloutOf(swarm, start);
@@ -146,7 +140,7 @@ const failuresHaveTheirAction: Invariant = (swarm, fail) => {
 const actionsHaveTheirFailures: Invariant = (swarm, fail) =>
   swarm.onService((service, old) => {
     const message = service.updateStatus?.message ?? "";
-    const culprit = swarm.tasks.get(/termination of task (\w+)/.exec(message)?.[1] ?? "");
+    const culprit = culpritOf(swarm, service);
     if (!old || !culprit || swarm.predatesRestore(culprit)) return;
     // The message of a rollback also changes when it begins to wait for something.
     if (old.updateStatus?.state === service.updateStatus?.state && old.updateStatus?.message.includes(culprit.id))
@@ -158,18 +152,14 @@ const actionsHaveTheirFailures: Invariant = (swarm, fail) =>
     if (!hasExited(culprit) && !isLive(culprit) && neverRestarts(culprit) && mayAwaitTrial(swarm, old)) return;
     if (!hasExited(culprit)) return refuse("that task has not exited by itself");
     // A replica that keeps its old task, because the new one is not restarted, ends the update as paused.
-    if (
-      isPaused(service) &&
-      isFinal(swarm, culprit) &&
-      swarm.neighboursOf(culprit).before.some((one) => wasJustWanted(swarm, one))
-    )
-      return;
+    const keepsOldTask = swarm.neighboursOf(culprit).before.some((one) => wasJustWanted(swarm, one));
+    if (isPaused(service) && isFinal(swarm, culprit) && keepsOldTask) return;
     const expected =
       onFailure === "rollback" && (!old.previousSpec || message.includes("cannot be rolled back"))
         ? "pause"
         : onFailure;
     if (expected !== (isPaused(service) ? "pause" : "rollback")) return refuse(`the failure action is ${onFailure}`);
-    const since = changedAt(swarm, old);
+    const since = swarm.deployedAt(old);
     if (!swarm.isPrompt(since)) return;
     const { running, ended } = swarm.timesOf(culprit);
     // Every exit in the batch is a failure while working slots wait.
@@ -226,9 +216,7 @@ const rollbacksSkipHeldVersions: Invariant = (swarm, fail) => {
     const version = `${release} of ${service.id}`;
     if (service.updateStatus?.message.includes("skein.after")) held.add(version);
     if (service.updateStatus?.state !== ROLLBACK_STARTED || old?.updateStatus?.state === ROLLBACK_STARTED) return;
-    const wasRolledOut = swarm.tasks
-      .values()
-      .some((task) => task.serviceId === service.id && releaseIn(task.spec) === release);
+    const wasRolledOut = swarm.historyOf(service.id).some((task) => releaseIn(task.spec) === release);
     if (held.has(version) && !wasRolledOut)
       fail(`${service.spec?.annotations?.name} is rolled back to ${release}, which was held back`);
   });
@@ -266,20 +254,13 @@ const versionsWaitForPrerequisites: Invariant = (swarm, fail) => {
   };
   swarm.onService((service, old) => old?.startHold && service.startHold === "" && check(service));
   swarm.onAssignment((task) => {
-    if (
-      swarm.recentServices(task.serviceId).every(({ startHold }) => startHold !== "") &&
-      swarm.view.get("service", task.serviceId)
-    )
+    if (swarm.serviceOf(task) && swarm.recentServices(task.serviceId).every(({ startHold }) => startHold !== ""))
       fail(`${taskName(task)} is assigned while its service waits`);
   });
   onReplacement(swarm, (_, replaced, service) => {
     if (!isOutdated(replaced, service) || service.startHold !== "") return;
-    if (
-      swarm.services
-        .since(service.id, changedAt(swarm, service))
-        .some((one) => one && isSameVersion(one, service) && (isRollingBack(one) || isPaused(one)))
-    )
-      return;
+    const states = swarm.services.since(service.id, swarm.deployedAt(service));
+    if (states.some((one) => one && isSameVersion(one, service) && (isRollingBack(one) || isPaused(one)))) return;
     check(service);
   });
 };

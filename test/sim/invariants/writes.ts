@@ -5,7 +5,7 @@ import { restoreTimeOf } from "../fakes/disk.ts";
 import type { SimContainer } from "../fakes/machine.ts";
 import { nameOf } from "./declarations.ts";
 import { type Invariant, isDown, isWanted, type Observer, stateOf, taskName } from "./observer.ts";
-import { meetsConstraints, mountSourcesOf } from "./specs.ts";
+import { meetsConstraints, mountSourcesOf, recentMoves } from "./specs.ts";
 
 /** What a slot has written. A move keeps the content's identity; a restore and a clone have their own. */
 interface Written {
@@ -21,8 +21,7 @@ const volumeOf = (container: SimContainer | undefined) =>
 /** Returns whether restored managers have had to decide without a node that may know of a move or a restore. */
 function watchMissingEvidence(swarm: Observer): () => boolean {
   let isMissing = false;
-  const hasCommitted = () =>
-    swarm.volumeMoves.since("", 0).some((moves) => moves?.some(({ phase }) => phase === VolumeMove_Phase.COMMITTED));
+  const hasCommitted = () => recentMoves(swarm, 0).some(({ phase }) => phase === VolumeMove_Phase.COMMITTED);
   const check = () => {
     isMissing ||= swarm.view.all("node").some((node) => node.copiesAwaited && isDown(node)) && hasCommitted();
   };

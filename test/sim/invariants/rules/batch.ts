@@ -20,6 +20,7 @@ import {
 } from "../observer.ts";
 import {
   awaitsItsData,
+  culpritOf,
   isHeldBack,
   isOutdated,
   isPaused,
@@ -38,15 +39,14 @@ import {
 } from "../trials.ts";
 import { BatchMembers, hasKeptWorking, isProtected } from "./batch-members.ts";
 
-const deployedAt = (swarm: Observer, service: Service): number =>
-  swarm.services.lastBecame(service.id, (stored) => isSameVersion(service, stored));
-
-/** The task that the failure action has applied to. */
-const culpritOf = (swarm: Observer, { updateStatus }: Service): Task | undefined =>
-  swarm.tasks.get(/termination of task (\w+)/.exec(updateStatus?.message ?? "")?.[1] ?? "");
+/** The task is of the deploy at `since`, and has exited by itself. */
+function hasFailedSince(swarm: Observer, task: Task, service: Service, since: number): boolean {
+  const { created, ended, givenUp } = swarm.timesOf(task);
+  return created >= since && hasExited(task) && ended < givenUp && !isOutdated(task, service);
+}
 
 const isInReach = (swarm: Observer, task: Task, service: Service): boolean =>
-  swarm.isAvailable(task.nodeId, swarm.now - deployedAt(swarm, service)) && !awaitsItsData(swarm, task, service);
+  swarm.isAvailable(task.nodeId, swarm.now - swarm.deployedAt(service)) && !awaitsItsData(swarm, task, service);
 
 /** The outdated tasks that certainly work, and whose turn has not come. */
 const waitingTasks = (swarm: Observer, service: Service): Task[] =>
@@ -80,23 +80,21 @@ const batchesFailOrRetry: Invariant = (swarm, fail) => {
   swarm.onService((service, old) => {
     const culprit = culpritOf(swarm, service);
     if (!old || !culprit || isPaused(old) || !isPaused(service) || !isProtected(swarm, old)) return;
-    const since = deployedAt(swarm, old);
+    const since = swarm.deployedAt(old);
     const isLeftOver = swarm.timesOf(culprit).givenUp < since - REACTION_MS && swarm.isPrompt(since);
     if (isLeftOver && batch.of(old).has(swarm.slotOf(culprit)) && waitingTasks(swarm, old).length > 0)
       fail(`the deploy fails because of ${taskName(culprit)}, without retrying its slot`);
   });
   swarm.onOverdue((service) => {
     if (!isRollingOut(service) || !isCautious(swarm, service) || hasCertainlyPassed(swarm, service)) return [];
-    const since = deployedAt(swarm, service);
+    const since = swarm.deployedAt(service);
     const [waiting] = waitingTasks(swarm, service);
     if (!waiting || !swarm.isPrompt(since) || !isProtected(swarm, service)) return [];
     const members = [...batch.of(service).values()];
     // No failure counts while the update waits for `skein.after`.
     const begunAt = swarm.services.lastBecame(service.id, (stored) => !stored || !isHeldBack(stored));
-    const hasJustExited = (task: Task) => {
-      const { created, ended, givenUp } = swarm.timesOf(task);
-      return created >= since && hasExited(task) && ended >= begunAt && ended < givenUp && !isOutdated(task, service);
-    };
+    const hasJustExited = (task: Task) =>
+      hasFailedSince(swarm, task, service, since) && swarm.timesOf(task).ended >= begunAt;
     const failed = members.flatMap((tasks) => tasks.find(hasJustExited) ?? []);
     const slots = Math.max(replicasOf(service), swarm.slotHistoriesOf(service).length);
     if (failed.length / slots > rolloutOf(swarm, service).failureRatio)
@@ -124,13 +122,9 @@ const batchesFailOrRetry: Invariant = (swarm, fail) => {
  */
 const trialsDoNotStall: Invariant = (swarm, fail) => {
   const stalled = (service: Service): string[] => {
-    const since = deployedAt(swarm, service);
+    const since = swarm.deployedAt(service);
     if (!isRollingOut(service) || !isCautious(swarm, service) || !swarm.isPrompt(since)) return [];
     const waiting = waitingTasks(swarm, service).filter((task) => !awaitsImage(task) && !awaitsRoom(task));
-    const hasFailedSince = (task: Task) => {
-      const { created, ended, givenUp } = swarm.timesOf(task);
-      return created >= since && hasExited(task) && ended < givenUp && !isOutdated(task, service);
-    };
     const isOutOfReach = ({ slot, nodeId }: Task) => slot === 0n && !swarm.isAvailable(nodeId, 0);
     // A pause does not end a turn whose task has yet to run. Another turn would exceed the parallelism.
     const isCaughtInTurn = (task: Task) =>
@@ -138,8 +132,9 @@ const trialsDoNotStall: Invariant = (swarm, fail) => {
     const holdsNothingUp = (slot: Task[]) => {
       const last = slot.at(-1) as Task;
       if (waiting.some(({ id }) => id === last.id) || last.desiredState === TaskState.REMOVE) return true;
+      const hasHadFailure = slot.some((task) => hasFailedSince(swarm, task, service, since));
       const hasRecovered = swarm.outside.keepsRunning(swarm.containers.get(last.id));
-      return (isOutOfReach(last) && !isCaughtInTurn(last)) || (slot.some(hasFailedSince) && !hasRecovered);
+      return (isOutOfReach(last) && !isCaughtInTurn(last)) || (hasHadFailure && !hasRecovered);
     };
     const isStalled = waiting.length > 0 && swarm.slotHistoriesOf(service).every(holdsNothingUp);
     return isStalled ? [`${taskName(waiting[0] as Task)} waits, although no slot is on trial`] : [];
@@ -158,29 +153,17 @@ function brokenSlots(swarm: Observer, service: Service): Task[][] {
   const before = serviceBefore(swarm, service);
   const since = rolloutBeganAt(swarm, service);
   if (!before || !hasCertainlyPassed(swarm, before) || !swarm.isPrompt(since)) return [];
-  if (since !== deployedAt(swarm, service) || !isCautious(swarm, service)) return [];
+  if (since !== swarm.deployedAt(service) || !isCautious(swarm, service)) return [];
   return swarm.slotHistoriesOf(service).filter((slot) => {
-    const old = slot.filter((task) => isOutdated(task, service));
-    const last = old.at(-1);
+    const at = slot.findLastIndex((task) => isOutdated(task, service));
+    const [last, newest] = [slot[at], slot.at(-1) as Task];
+    if (!last || swarm.timesOf(last).created >= since || !swarm.view.get("task", newest.id)) return false;
+    if ([last, newest].some(({ desiredState }) => desiredState === TaskState.REMOVE)) return false;
+    if (last.slot === 0n && !meetsConstraints(service.spec?.task, swarm.view.get("node", last.nodeId))) return false;
+    const reachedAt = Math.min(swarm.now, ...slot.slice(at + 1).map((task) => swarm.timesOf(task).created));
     // A later task from before the rollout has a tag whose image is unknown, and may have worked.
-    if (last && slot.slice(slot.indexOf(last) + 1).some((task) => swarm.timesOf(task).created < since)) return false;
-    const isPresent =
-      last &&
-      swarm.timesOf(last).created < since &&
-      slot.every(({ id, desiredState }) => desiredState < TaskState.REMOVE || id !== slot.at(-1)?.id);
-    if (!isPresent || last.desiredState === TaskState.REMOVE || !swarm.view.get("task", (slot.at(-1) as Task).id))
-      return false;
-    const isExcluded = !meetsConstraints(service.spec?.task, swarm.view.get("node", last.nodeId));
-    if (last.slot === 0n && isExcluded) return false;
-    const reachedAt = Math.min(
-      swarm.now,
-      ...slot.slice(slot.indexOf(last) + 1).map((task) => swarm.timesOf(task).created),
-    );
-    return (
-      isInReach(swarm, last, service) &&
-      !wasCutOff(swarm, last, since) &&
-      wasBroken(swarm, slot.slice(0, slot.indexOf(last) + 1), since, reachedAt)
-    );
+    if (reachedAt < since || !isInReach(swarm, last, service) || wasCutOff(swarm, last, since)) return false;
+    return wasBroken(swarm, slot.slice(0, at + 1), since, reachedAt);
   });
 }
 

@@ -4,23 +4,33 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { SimContainer, SimMount } from "../../fakes/machine.ts";
 import { prerequisiteOf } from "../../scenario/workload.ts";
 import { onReplacement } from "../causes.ts";
-import { allOf, hasExited, type Invariant, isSameVersion, type Observer, REACTION_MS, taskName } from "../observer.ts";
+import {
+  allOf,
+  hasExited,
+  type Invariant,
+  isLaterVersion,
+  isSameVersion,
+  type Observer,
+  REACTION_MS,
+  taskName,
+} from "../observer.ts";
 import {
   containerSpecOf,
   isFinal,
   isOutdated,
   isPaused,
   isStateful,
+  mayBeSameRelease,
   mountSourceOf,
   mountSourcesOf,
   rolloutOf,
+  servicesAtCreation,
 } from "../specs.ts";
 import {
-  isKept,
-  servicesAtCreation,
   continuesRollout,
   hasCertainlyPassed,
   isCautious,
+  isKept,
   MARGIN_MS,
   passedAt,
   rolloutBeganAt,
@@ -89,7 +99,7 @@ function mayBeOvertaken(swarm: Observer, task: Task, service: Service): boolean 
   const staysOnNode = hasExited(task) && (stay || mode) && swarm.isAvailable(task.nodeId);
   const isLocal = staysOnNode && (mount === "volume" || mount === "shared volume");
   return swarm.historyOf(service.id).some((other) => {
-    const isLater = (other.specVersion?.index ?? 0n) > (task.specVersion?.index ?? 0n) || !isOutdated(other, service);
+    const isLater = isLaterVersion(other, task) || !isOutdated(other, service);
     if (!isLater || !swarm.containers.has(other.id) || !isStateful(task) || !isStateful(other)) return false;
     return mountSourceOf(other) === mountSourceOf(task) && (!isLocal || other.nodeId === task.nodeId);
   });
@@ -111,17 +121,10 @@ const unreachedSlotsContinue: Invariant = (swarm, fail) => {
     if (isFinal(swarm, replaced) && !swarm.recentServices(service.id).every(isPaused)) return;
     const { before, after } = swarm.neighboursOf(replaced);
     const since = swarm.timesOf(before.findLast((other) => !isSameVersion(other, replaced)) ?? replaced).created;
-    const isReached =
-      after.length > 1 ||
-      swarm
-        .historyOf(service.id)
-        .some(
-          (other) =>
-            other.id !== task.id &&
-            swarm.slotOf(other) === swarm.slotOf(task) &&
-            swarm.timesOf(other).created >= since &&
-            (other.specVersion?.index ?? 0n) > (replaced.specVersion?.index ?? 0n),
-        );
+    const isLaterInSlot = (other: Task) =>
+      other.id !== task.id && swarm.slotOf(other) === swarm.slotOf(task) && isLaterVersion(other, replaced);
+    const later = swarm.historyOf(service.id).filter(isLaterInSlot);
+    const isReached = after.length > 1 || later.some((other) => swarm.timesOf(other).created >= since);
     if (isReached || !swarm.recentServices(service.id).every((recent) => isSameVersion(recent, service))) return;
     const { turns, failureRatio } = rolloutOf(swarm, service);
     const others = batch.of(service);
@@ -143,17 +146,10 @@ const unreachedSlotsContinue: Invariant = (swarm, fail) => {
 
 /** No slot keeps its version without the rules, after the trial, or after a restart that did not last. */
 const keptVersionsAreJustified: Invariant = (swarm, fail) =>
-  swarm.onTask((task, old) => {
-    const service = !old && swarm.view.get("service", task.serviceId);
-    if (!service || service.jobStatus || !isOutdated(task, service) || mayKeepForOtherReason(swarm, task, service))
-      return;
-    const recent = swarm.recentServices(service.id);
-    if (
-      !recent.every(
-        (stored) => isSameVersion(stored, service) && isCautious(swarm, stored) === isCautious(swarm, service),
-      )
-    )
-      return;
+  swarm.onNewTask((task, service) => {
+    if (service.jobStatus || !isOutdated(task, service) || mayKeepForOtherReason(swarm, task, service)) return;
+    const isAlike = (it: Service) => isSameVersion(it, service) && isCautious(swarm, it) === isCautious(swarm, service);
+    if (!swarm.recentServices(service.id).every(isAlike)) return;
     const refuse = (why: string) => fail(`${taskName(task)} keeps its version ${why}`);
     if (!isCautious(swarm, service)) return refuse("in a rollback, under continue or with the label");
     if (passedAt(swarm, service) < swarm.decidedSince) return refuse("although the rollout has passed");
@@ -191,7 +187,7 @@ const slotsNeverGoBack: Invariant = (swarm, fail) => {
     if (!isInherited && !isSameVersion(service, old)) countedSince.set(service.id, swarm.now);
   });
   swarm.onContainer("start", (container, task) => {
-    const service = swarm.view.get("service", task.serviceId);
+    const service = swarm.serviceOf(task);
     if (!service || !isCautious(swarm, service) || !isOutdated(task, service) || !isKept(swarm, task)) return;
     const { created } = swarm.timesOf(task);
     if (!swarm.isPrompt(created) || swarm.didSince(0, "restore")) return;
@@ -201,15 +197,10 @@ const slotsNeverGoBack: Invariant = (swarm, fail) => {
       const process = swarm.containers.get(other.id);
       const times = swarm.timesOf(other);
       if (process?.startedAt === undefined || times.created < (countedSince.get(service.id) ?? 0)) return false;
-      const isNewer = (other.specVersion?.index ?? 0n) > (task.specVersion?.index ?? 0n) && !isKept(swarm, other);
+      const isNewer = isLaterVersion(other, task) && !isKept(swarm, other);
       // The managers must have heard of the start.
       const isKnown = Math.min(times.running, times.ended) < created - MARGIN_MS;
-      if (
-        !isNewer ||
-        !isKnown ||
-        !isOutdated(task, { ...service, spec: service.spec && { ...service.spec, task: other.spec } })
-      )
-        return false;
+      if (!isNewer || !isKnown || mayBeSameRelease(task.spec, other.spec)) return false;
       const hasTakenSlot =
         other.id === swarm.neighboursOf(task).before.at(-1)?.id &&
         !rolloutOf(swarm, service).startFirst &&

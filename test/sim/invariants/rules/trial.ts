@@ -29,10 +29,8 @@ const mayOverlap = (swarm: Observer, ...tasks: Task[]): boolean =>
 
 /** During a trial, a stateless start-first predecessor still runs for 5 s more. */
 const predecessorsOverlap: Invariant = (swarm, fail) =>
-  swarm.onTask((task, old) => {
-    const service = swarm.view.get("service", task.serviceId);
-    if (!service || !old || !isUp(old) || task.desiredState !== TaskState.SHUTDOWN || !isOutdated(task, service))
-      return;
+  swarm.onStop(TaskState.SHUTDOWN, (task, service) => {
+    if (!isOutdated(task, service)) return;
     const successor = runningSuccessorOf(swarm, task, service);
     if (!successor || !mayOverlap(swarm, task, successor) || !wasWorking(swarm, task)) return;
     if (task.move || successor.failoverOf || !swarm.isAvailable(task.nodeId) || mustStopAtOnce(swarm, task)) return;
