@@ -23,6 +23,13 @@ test("a seed gives the same event log in a new process, whatever ran before it",
   assert.notDeepEqual((await simulate({ ...(await scenarioOf(1)), seed: 2 })).log, logs[1]);
 });
 
+test("the operator follows the advice for a lost node", async () => {
+  const steps = [{ fault: "power loss", host: "a", seconds: 120, wait: 40 }, { do: "follow the advice" }] as const;
+  const { log, violations } = await simulate({ seed: 1, stack: { a: { mount: "volume" } }, steps });
+  assert.deepEqual(violations, []);
+  assert.match(log.join("\n"), /--lost.*follows the advice.*container app_a\S+ on \w+: start.*power loss is over/s);
+});
+
 test("invariants use none of the product's code", () => {
   const files = globSync(`${import.meta.dirname}/invariants/**/*.ts`);
   assert.ok(files.length > 0);

@@ -3,7 +3,9 @@
 export type Remedy =
   | { readonly kind: "request"; readonly method: string; readonly url: string }
   | { readonly kind: "label"; readonly label: string; readonly value: string }
-  | { readonly kind: "scale to 0"; readonly service: string };
+  | { readonly kind: "scale to 0"; readonly service: string }
+  /** The step of `skein hosts remove --lost --empty` that ends the wait. The host stays, since it may come back. */
+  | { readonly kind: "give up the data" };
 
 const post = (path: string): Remedy => ({ kind: "request", method: "POST", url: `/skein/v1/services/${path}` });
 
@@ -22,6 +24,7 @@ const patterns: [RegExp, (match: string[], node: string) => Remedy][] = [
       post(`${name}/${command}?slot=${slot}&node=${to === "NODE" ? node : to}${force ? "&force=1" : ""}`),
   ],
   [/skein service release (\w+)\.(\d+)/g, ([, name, slot]) => post(`${name}/release?slot=${slot}`)],
+  [/skein hosts remove \S+ --lost/g, () => ({ kind: "give up the data" })],
 ];
 
 export function remediesIn(message: string): Remedy[] {

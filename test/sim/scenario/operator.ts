@@ -42,6 +42,14 @@ const withAuth = { "x-registry-auth": Buffer.from(JSON.stringify(credentials)).t
 
 type StackFile = ReadonlyMap<ServiceName, Definition>;
 
+interface ListedTask {
+  readonly ID: string;
+  readonly ServiceID: string;
+  readonly Slot?: number;
+  readonly DesiredState: string;
+  readonly Status: { readonly State: string; readonly Err?: string };
+}
+
 /** What one version of a service was meant to be. */
 export interface Intent {
   readonly name: ServiceName | typeof JOB;
@@ -394,20 +402,26 @@ export class Operator {
   }
 
   async #followAdvice(choice: number): Promise<void> {
-    const tasks: { ID: string; ServiceID: string; DesiredState: string; Status: { State: string; Err?: string } }[] =
-      await this.call("GET", "/tasks");
-    for (const { ID, ServiceID, DesiredState, Status } of tasks) {
+    const tasks: ListedTask[] = await this.call("GET", "/tasks");
+    for (const task of tasks) {
+      const { ID, DesiredState, Status } = task;
       const message = Status.Err ?? "";
       const remedies = DesiredState !== "shutdown" && Status.State === "pending" ? remediesIn(message) : [];
       const remedy = remedies[choice % remedies.length];
       if (!remedy) continue;
       this.#cluster.record(`the operator follows the advice ${JSON.stringify(remedy)}`);
-      await this.#apply(remedy, ServiceID);
+      await this.#apply(remedy, task);
       return this.remedied.emit({ taskId: ID, message });
     }
   }
 
-  async #apply(remedy: Remedy, waiting: string): Promise<unknown> {
+  async #apply(remedy: Remedy, waiting: ListedTask): Promise<unknown> {
+    if (remedy.kind === "give up the data") {
+      const { Spec } = await this.call("GET", `/services/${waiting.ServiceID}`);
+      const [service, slot = 0] = [this.intentOf(Spec.Labels).name as ServiceName, waiting.Slot];
+      this.history.push({ do: "release", service, slot, at: this.#cluster.now });
+      return this.#release([`${Spec.Name}.${slot}`]);
+    }
     if (remedy.kind === "request") {
       const [, service, action] = /services\/app_(\w+)\/(move|release|repin)/.exec(remedy.url) ?? [];
       const operation = { do: remedy.url.includes("force=1") ? "release" : action, service, at: this.#cluster.now };
@@ -415,7 +429,8 @@ export class Operator {
       const [, slot] = /release\?slot=(\d+)/.exec(remedy.url) ?? [];
       return slot ? this.#release([`app_${service}.${slot}`]) : this.call(remedy.method, remedy.url);
     }
-    const { ID, Spec, Version } = await this.call("GET", `/services/${"service" in remedy ? remedy.service : waiting}`);
+    const service = "service" in remedy ? remedy.service : waiting.ServiceID;
+    const { ID, Spec, Version } = await this.call("GET", `/services/${service}`);
     if (remedy.kind === "label") Spec.Labels[remedy.label] = remedy.value;
     else Spec.Mode.Replicated.Replicas = 0;
     return this.call("POST", `/services/${ID}/update?version=${Version.Index}`, Spec);
