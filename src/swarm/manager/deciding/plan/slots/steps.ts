@@ -18,7 +18,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../../volumes/storage.ts";
-import { isOnNode, isToMove } from "../../../common/tasks.ts";
+import { hasBegunMove, isOnNode, isToMove } from "../../../common/tasks.ts";
 import type { Admission } from "./budget.ts";
 import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle } from "./causes.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
@@ -88,8 +88,11 @@ export function creation(task: Task, replaced: Task | undefined, world: Orchestr
 }
 
 /** Makes the new task the successor of `current`. A leader of 0.7 reads the cause from the task. */
-function beside({ id: currentId }: Task, slot: Pick<OccupiedSlot, "cause">, step: Creation): Creation {
-  const cause = slot.cause === "failover" ? FAILOVER : isMoveCause(slot.cause) ? MOVE : UPDATE;
+function beside(current: Task, slot: OccupiedSlot, step: Creation): Creation {
+  const currentId = current.id;
+  // An update's successor also completes a move that has begun.
+  const moves = isMoveCause(slot.cause) || (hasBegunMove(current) && !slot.cancelledMove);
+  const cause = slot.cause === "failover" ? FAILOVER : moves ? MOVE : UPDATE;
   if (cause === FAILOVER) step.task.failoverOf = currentId;
   return { ...step, replacement: create(ReplacementSchema, { currentId, successorId: step.task.id, cause }) };
 }
@@ -186,7 +189,7 @@ function createForUpdate(slot: Slot, replaced: Task, world: OrchestratorInputs, 
   const startsFirst = updatesStartFirst(world.service) && !slot.tasks.some((task) => isLeavingWriter(task, world));
   const task = updatedTask(slot, replaced, startsFirst ? RUNNING : READY, world);
   const step = creation(task, replaced, world, true);
-  return [serving ? beside(serving, { cause: "update" }, step) : step, { do: "monitor", task }];
+  return [serving && isOccupied(slot) ? beside(serving, slot, step) : step, { do: "monitor", task }];
 }
 
 function beginMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
