@@ -28,9 +28,7 @@ function fail(message: string): void {
 }
 
 function printProgress(): void {
-  const { user, system } = process.cpuUsage();
-  const cost = `${((user + system) / 1e6).toFixed(0)} s of CPU time, ${(process.memoryUsage.rss() / 2 ** 20).toFixed(0)} MB`;
-  console.log(`${done} of ${seeds.length} seeds from ${seeds[0]} done, ${failed.size} failed; ${cost}`);
+  console.log(`${done} of ${seeds.length} seeds from ${seeds[0]} done, ${failed.size} failed`);
 }
 
 process.on("uncaughtException", (error) => fail(inspect(error)));
