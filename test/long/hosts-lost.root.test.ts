@@ -7,7 +7,7 @@ import { after, before, test } from "node:test";
 import { stringify } from "yaml";
 import { bundledDir } from "../../src/base/process/programs.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
-import { cable } from "../support/faults.ts";
+import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { printedCommands, runLines, tryLine } from "../support/printed-commands.ts";
 import { despiteErrors, eventually } from "../support/wait.ts";
@@ -153,6 +153,13 @@ test("the last lines' commands bring back the others, after the host's removal",
     ["[]", "[restored]", "[restored]"],
   );
   assert.match((await attempt(LOST)).output, /has no node third/);
+});
+
+test("the removed host keeps no network of the swarm once it has left, although its daemon has had no session", async () => {
+  await killDaemon(lab, "third");
+  await ensureDaemon(lab, "third");
+  await shell("docker swarm leave --force # on third");
+  assert.equal(await shell("docker network ls -q -f driver=overlay # on third"), "");
 });
 
 test("without a quorum, it refuses and names the way forward", async () => {

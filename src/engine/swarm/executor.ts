@@ -239,7 +239,8 @@ export class HostExecutor implements Executor {
       this.#options.engine.pinnedDisks.watch([]);
       await this.keepOnly(new Set());
       this.removedTaskLogs.removeServices(this.removedTaskLogs.services());
-      if (this.#cluster) {
+      // A daemon restores the networks also if it never gets a session, as on a host that was removed while it was down.
+      if (this.#cluster || this.#options.engine.network.list().some(({ scope }) => scope === "swarm")) {
         this.#cluster = undefined;
         await this.#options.engine.network.stopCluster();
       }

@@ -19,11 +19,12 @@ const none = { secret: () => undefined, config: () => undefined };
 const key = (subsystem: string, lamportTime: bigint) =>
   create(EncryptionKeySchema, { subsystem, lamportTime, key: new Uint8Array(16) });
 
-function setup() {
+function setup(restoredNetworks: { scope: string }[] = []) {
   const calls: string[] = [];
   let address = "10.0.0.5";
   const engine = {
     network: {
+      list: () => [{ scope: "local" }, ...restoredNetworks],
       enforcesPolicy: () => true,
       drivers: () => ["overlay", "bridge", "null"],
       encryption: () => ["esp"],
@@ -114,6 +115,12 @@ test("leaving removes task containers and stops cluster networking, idempotently
   await executor.left();
   const removed = ["clear", "remove left-over"];
   assert.deepEqual(calls, [...removed, "stop", "free the others", ...removed, "free the others"]);
+});
+
+test("leaving removes the restored networks of a daemon that has had no session", async () => {
+  const { calls, executor } = setup([{ scope: "swarm" }]);
+  await executor.left();
+  assert.ok(calls.includes("stop"));
 });
 
 test("pinned volumes are spared after leaving, unless the swarm ends with this node", async () => {
