@@ -2,8 +2,9 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { invalid, messageOf, withoutRpcPrefix } from "../../base/errors.ts";
-import { anything, bool, type Decoded, list, str, struct } from "../../base/go-json.ts";
+import { anything, bool, type Decoded, dict, list, str, struct } from "../../base/go-json.ts";
 import { isBuildTag } from "../../base/image-reference.ts";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { passwordsFirst } from "../../base/stacks/password-order.ts";
 import { withContentIds } from "../../base/stacks/specs.ts";
 import type { PlannedService, RehearsedDeploy } from "../../base/stacks/types.ts";
@@ -81,7 +82,7 @@ export async function rehearseSpecs(api: SwarmApi, draft: ControlApi, specs: rea
 
 /** Returns the ID that the secret or config has afterwards. */
 async function writeContent(draft: ControlApi, { kind, spec: body }: RecordedDeploy["contents"][number]) {
-  const { Name: name } = struct({ Name: str })(body, "");
+  const { Name: name, Labels } = struct({ Name: str, Labels: dict(str) })(body, "");
   const stored = draft.named(kind === "secret" ? "secret" : "config", name);
   try {
     if (kind === "secret") {
@@ -92,6 +93,11 @@ async function writeContent(draft: ControlApi, { kind, spec: body }: RecordedDep
       await (stored ? draft.updateConfig(stored.id, versionOf(stored), spec) : draft.createConfig(spec));
     }
   } catch (error) {
+    const owner = stored?.spec?.annotations?.labels[STACK_LABEL];
+    if (owner && owner !== Labels[STACK_LABEL])
+      throw invalid(
+        `${kind} ${name} belongs to the stack ${owner}, and was not changed; give it another name, or share it with external: true`,
+      );
     throw invalid(problemText(`${kind} ${name}`, error));
   }
   const id = draft.named(kind === "secret" ? "secret" : "config", name)?.id ?? "";

@@ -185,6 +185,13 @@ test("a plan finds what the managers would refuse, and an order that they accept
   assert.deepEqual((await world.plan({ a: waitsFor("b"), b: { image } })).order, ["shop_b", "shop_a"]);
 });
 
+test("a plan names the stack that owns a secret whose content it would replace", async (t) => {
+  const world = await swarm(t);
+  const annotations = { name: "shop_key", labels: { "com.docker.stack.namespace": "api" } };
+  await world.control.createSecret(create(SecretSpecSchema, { annotations, data: Buffer.from("theirs") }));
+  await assert.rejects(world.plan({ a: { image: "app:1" } }, "ours"), /secret shop_key belongs to the stack api/);
+});
+
 test("a plan is outdated by a change of a service, and its replay does not undo that", async (t) => {
   const world = await swarm(t);
   await world.release({ web: { image: "app:1" } });
