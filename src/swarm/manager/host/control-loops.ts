@@ -20,8 +20,8 @@ import { Reaper } from "../deciding/orchestrator/reaper.ts";
 import { Forecaster } from "../deciding/scheduler/forecast.ts";
 import { Scheduler } from "../deciding/scheduler/scheduler.ts";
 import type { NodeCallers } from "../../volumes/volume-search.ts";
-import { EmptyGroups } from "../deciding/volumes/placement/empty-groups.ts";
-import { LateAnswers } from "../deciding/volumes/placement/late-answers.ts";
+import { watchEmptyGroups } from "../deciding/volumes/placement/empty-groups.ts";
+import { watchLateAnswers } from "../deciding/volumes/placement/late-answers.ts";
 import { startMigrator } from "../deciding/migrations/migrator.ts";
 
 export interface ControlLoops {
@@ -64,7 +64,7 @@ export function startControlLoops(
     new RestoreReconciler(store, clock, log),
     collectOneOffs(store, clock, log),
     watchEarlierReports(store, clock, log),
-    ...(callers ? [new LateAnswers(store, clock, log, callers), new EmptyGroups(store, clock, log, callers)] : []),
+    ...(callers ? [watchLateAnswers(store, clock, log, callers), watchEmptyGroups(store, clock, log, callers)] : []),
   ];
   return {
     allocator,

@@ -23,7 +23,7 @@ import {
   storedPinsOn,
   tasksAtPin,
 } from "../../records/volume.ts";
-import { allows, boundBy, endOwnPins, pinnedSources, pinsBinding, pinSlot, withPins } from "../pins/pins.ts";
+import { allows, boundBy, endOwnPins, mayRunOn, pinnedSources, pinsBinding, pinSlot, withPins } from "../pins/pins.ts";
 import { isDesiredRunning, isLost, isOnNode, stateOf } from "../../../common/tasks.ts";
 import { allMoves, blocksAccess } from "../../records/move.ts";
 import { rememberReleased } from "../pins/release.ts";
@@ -31,7 +31,6 @@ import { bindingOf } from "../placement/binding.ts";
 import { relocatePins, siteOf } from "./follow.ts";
 import type { RepinRequest } from "../../../../types.ts";
 import { swarmId } from "../../../../../base/id.ts";
-import { constraintsOf, meets } from "../../records/constraints.ts";
 import { renewStartChecks } from "../pins/start-checks.ts";
 import { noteUnanswered } from "../placement/late-answers.ts";
 
@@ -121,7 +120,7 @@ function chooseFirstNode(tx: Transaction, service: Service, slot: bigint, target
       `${name}.${slot} follows the pin of another service or replica that uses its volume: repin that one`,
     );
   }
-  if (!meets(target, constraintsOf(task.spec) ?? [])) {
+  if (!mayRunOn(task, target)) {
     throw conflict(`node ${nodeNameOf(target)} does not meet the constraints of ${name}`);
   }
   const known = new KnownCopies(tx.all("node"), allPinsInForce(tx));

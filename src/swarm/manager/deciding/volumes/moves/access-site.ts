@@ -5,9 +5,9 @@
 import type { Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../../../store/memory.ts";
 import { accessedVolumes, accessOf } from "../../../../volumes/access.ts";
-import { constraintsOf, meets } from "../../records/constraints.ts";
 import { isDesiredRunning } from "../../../common/tasks.ts";
 import { isHeldPin } from "../../records/volume.ts";
+import { mayRunOn } from "../pins/pins.ts";
 
 /** Whether the pin's slot still exists. Pins remain after scaling down and after the removal of a service. */
 function hasSlot({ serviceName, slot }: VolumePin, view: Reader): boolean {
@@ -21,11 +21,7 @@ function hasSlot({ serviceName, slot }: VolumePin, view: Reader): boolean {
 /** Leaves out the copies of a volume that no slot uses, unless the job's constraints rule out all the others. */
 function withoutSpareCopies(pins: VolumePin[], job: Task, view: Reader): VolumePin[] {
   const used = pins.filter((pin) => hasSlot(pin, view));
-  const constraints = constraintsOf(job.spec) ?? [];
-  const mayBeMeant = ({ nodeId }: VolumePin) => {
-    const node = view.get("node", nodeId);
-    return !node || meets(node, constraints);
-  };
+  const mayBeMeant = ({ nodeId }: VolumePin) => !view.get("node", nodeId) || mayRunOn(job, view.get("node", nodeId));
   return used.some(mayBeMeant) ? used : pins;
 }
 

@@ -34,8 +34,8 @@ import { exitReason, isDesiredRunning, isLost, isOver, stateOf } from "../../../
 import { claimedVolumes, isAccessSite, pinsFollowedByJob } from "./access-site.ts";
 import { pinsForJob } from "./first-restore.ts";
 import { admitsJob, allMoves, blocksAccess, usersOf, writeMove } from "../../records/move.ts";
-import { constraintsOf, meets } from "../../records/constraints.ts";
 import { failOnRequest } from "../../plan/requests.ts";
+import { mayRunOn } from "../pins/pins.ts";
 
 const { STOP, REPLACE } = VolumeMove_Kind;
 
@@ -84,11 +84,7 @@ export function admitJob(tx: Transaction, task: Task, nodeId: string, wall: numb
  */
 export function lostRestore(task: Task, view: Reader): string | undefined {
   if (accessOf(task.serviceAnnotations) !== "replace") return undefined;
-  const constraints = constraintsOf(task.spec) ?? [];
-  const isMeant = ({ nodeId }: VolumePin) => {
-    const node = view.get("node", nodeId);
-    return node !== undefined && meets(node, constraints);
-  };
+  const isMeant = ({ nodeId }: VolumePin) => mayRunOn(task, view.get("node", nodeId));
   for (const pins of pinsFollowedByJob(task, pinsOn(accessedVolumes(task), view), view).values()) {
     const meant = pins.some(isMeant) ? pins.filter(isMeant) : pins;
     const lost = meant.filter((pin) => !isHeldPin(pin) && isLost(view.get("node", pin.nodeId)));

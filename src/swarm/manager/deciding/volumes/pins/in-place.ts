@@ -8,13 +8,12 @@ import { nameOf } from "../../../../status/names.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { hasSameHostPath, isBindPath, pinnableStorageOf } from "../../../../volumes/storage.ts";
-import { constraintsOf, meets } from "../../records/constraints.ts";
 import { isDesiredRunning, isJob, isOnNode, wasRunning } from "../../../common/tasks.ts";
 import { editPins, inForce, isHeldPin, pinsOfName, placeOfPin } from "../../records/volume.ts";
 import { lastServed } from "../placement/predecessor.ts";
 import { groupVolumes } from "./groups.ts";
 import { modelTask, pinnedBy, stays, staysByDefault, staysByRequest } from "../../records/pinned.ts";
-import { boundBy, excludesNode, pinnedSources, renamedPins, withPins } from "./pins.ts";
+import { boundBy, excludesNode, mayRunOn, pinnedSources, renamedPins, withPins } from "./pins.ts";
 import { tasksWithLast } from "../../records/slot.ts";
 import { recordHostnames } from "./host-names.ts";
 
@@ -70,7 +69,7 @@ function withRenamedDirectories(
     const bound = boundBy(result, pin.serviceName, next).flat();
     if (!source || bound.some((other) => other.source === source && !isOfOtherReplica(other))) continue;
     const node = view.get("node", nodeId);
-    if (node && !meets(node, constraintsOf(next.spec) ?? [])) continue;
+    if (node && !mayRunOn(next, node)) continue;
     const shared = result.find((other) => other.source === source && other.nodeId === nodeId);
     const place = { serviceName: pin.serviceName, slot, nodeId, hostname, mounts, spreads };
     result = [...result, create(VolumePinSchema, { ...place, source, checkId: shared?.checkId ?? checkId })];

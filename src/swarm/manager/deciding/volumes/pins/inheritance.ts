@@ -9,9 +9,8 @@ import { isBindPath, writtenStorage } from "../../../../volumes/storage.ts";
 import { nextTaskOf } from "../../plan/tasks/task.ts";
 import { modelTask, stays } from "../../records/pinned.ts";
 import { allPins, changePins, editPins, pinAfter, pinsOfName, tasksAtPin } from "../../records/volume.ts";
-import { excludesNode, hasEverStarted, ownsVolume } from "./pins.ts";
+import { excludesNode, hasEverStarted, mayRunOn, ownsVolume } from "./pins.ts";
 import type { Reader } from "../../../../store/memory.ts";
-import { constraintsOf, meets } from "../../records/constraints.ts";
 import { commonStorage, successorKey } from "./successors.ts";
 import { writingVersion } from "../writers/waits.ts";
 
@@ -27,9 +26,7 @@ export function formerNameOf(service: Service, view: Reader): string | undefined
     if (pin.successorKey === "" || pin.provisional) return false;
     if (pin.serviceName === nameOf(service) || view.byName("service", pin.serviceName)) return false;
     const task = nextTaskOf(service, pin.slot);
-    if (successorKey(task, pin.source) !== pin.successorKey) return false;
-    const node = view.get("node", pin.nodeId);
-    return node !== undefined && meets(node, constraintsOf(task.spec) ?? []);
+    return successorKey(task, pin.source) === pin.successorKey && mayRunOn(task, view.get("node", pin.nodeId));
   })?.serviceName;
 }
 

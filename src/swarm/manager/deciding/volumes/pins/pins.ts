@@ -167,6 +167,10 @@ export const hasEverStarted = (service: Service, view: Reader): boolean =>
   pinsOfName(nameOf(service), view).some((pin) => !pin.provisional && !pin.predatesService) ||
   view.tasksOfService(service.id).some((task) => task.predecessor || (hasStarted(task) && !task.status?.held));
 
+/** Whether the node exists, and meets the task's constraints. */
+export const mayRunOn = ({ spec }: Task, node: Node | undefined): boolean =>
+  node !== undefined && meets(node, constraintsOf(spec) ?? []);
+
 /** Whether a task's constraints keep it off a pin's node. Of a removed node, only the ID and the host name are known. */
 export function excludesNode(task: Task, { nodeId, hostname }: Pick<VolumePin, "nodeId" | "hostname">, view: Reader) {
   const constraints = constraintsOf(task.spec) ?? [];

@@ -13,10 +13,10 @@ import { claimedVolumes, isAccessSite, pinsFollowedByJob } from "../moves/access
 import { pinsForJob } from "../moves/first-restore.ts";
 import { holdsAgainst, reasonOfMove, volumeHolds } from "../moves/holds.ts";
 import { admitsJob, allMoves, blockingJobName, blocksAccess, jobWaitText } from "../../records/move.ts";
-import { constraintsOf, meets } from "../../records/constraints.ts";
 import { FilterPipeline } from "../../scheduler/filters.ts";
 import type { NodeInfo } from "../../scheduler/nodes.ts";
 import { type Placed, placeTasks } from "../../scheduler/place.ts";
+import { mayRunOn } from "../pins/pins.ts";
 
 export const heldText = (volumes: string) =>
   `waiting for a restore job to fill ${volumes}, or for a release without --hold`;
@@ -47,12 +47,11 @@ export function placeAccessJob(task: Task, all: NodeInfo[], now: number, view: R
   const earlier = isLive ? undefined : allMoves(view).find((move) => blocksAccess(move, claimed));
   if (earlier) return refuse(reasonOfMove(earlier));
 
-  const constraints = constraintsOf(task.spec) ?? [];
   const nodeIds = new Set([...followed.values()].flat().map(({ nodeId }) => nodeId));
   const held = [...followed.values()].flat().filter(isHeldPin);
   const isFree = accessOf(task.serviceAnnotations) === "replace" && nodeIds.size === 1 && held.length > 0;
   const sites = all.filter(({ node }) => isAccessSite(task, pins, node.id, view));
-  const chosen = sites.filter(({ node }) => meets(node, constraints));
+  const chosen = sites.filter(({ node }) => mayRunOn(task, node));
   if (!isFree && chosen.length > 1) {
     const names = chosen.map(({ node }) => nodeNameOf(node)).join(" and ");
     return refuse(`${names} each have a volume ${claimed[0]}: choose one with a constraint`);

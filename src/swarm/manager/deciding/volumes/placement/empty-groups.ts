@@ -158,68 +158,58 @@ function mayChangeSplits(changes: readonly StoreChange[], hasSplits: boolean, vi
   return [...changed, ...users].some((service) => spansNodes(service, view));
 }
 
-export class EmptyGroups {
-  readonly #store: ObjectStore;
-  readonly #clock: Clock;
-  readonly #callers: NodeCallers;
-  readonly #loop: ReconcileLoop;
+export function watchEmptyGroups(
+  store: ObjectStore,
+  clock: Clock,
+  log: Logger,
+  callers: NodeCallers,
+): { close(): void } {
+  const { view } = store;
   /** Whether the last pass found groups to join. */
-  #hasSplits = false;
-
-  constructor(store: ObjectStore, clock: Clock, log: Logger, callers: NodeCallers) {
-    this.#store = store;
-    this.#clock = clock;
-    this.#callers = callers;
-    const work = () => (vacatingPins(store.view).length > 0 ? this.#finish() : this.#begin());
-    this.#loop = new ReconcileLoop({ name: "joining empty volumes", clock, log, debounceMs: DEBOUNCE_MS, work });
-    this.#loop.watch(store, (changes) => {
-      if (mayChangeSplits(changes, this.#hasSplits, store.view)) this.#loop.mark();
-    });
-    if (allPins(store.view).length > 0) this.#loop.mark();
-  }
-
-  close(): void {
-    this.#loop.close();
-  }
+  let hasSplits = false;
 
   /** Whether the group's volumes never had files; undefined if its node did not answer. */
-  async #isEmpty(site: Site): Promise<boolean | undefined> {
+  async function neverHadFiles(site: Site): Promise<boolean | undefined> {
     const names = sourcesOf(site.pins);
     const mounts = names.flatMap((source) => (isBindPath(source) ? [] : { type: Mount_Type.VOLUME, source }));
     const task = create(TaskSchema, { spec: { runtime: { case: "container", value: { mounts } } } });
-    const [answer] = (await searchVolumes([task], [site.node], this.#callers, this.#clock)).answers;
+    const [answer] = (await searchVolumes([task], [site.node], callers, clock)).answers;
     return answer && names.every((name) => answer.volumes.get(name)?.neverHadFiles);
   }
 
-  async #begin(): Promise<void> {
-    const { view } = this.#store;
+  async function begin(): Promise<void> {
     const sites = new Map((knowsDatabases(view) ? splitGroups(view).flat() : []).map((site) => [keyOf(site), site]));
-    this.#hasSplits = sites.size > 0;
+    hasSplits = sites.size > 0;
     const empty = new Set<string>();
     for (const [key, site] of sites) {
-      const isEmpty = hasFeature(site.node, "database-check") && (await this.#isEmpty(site));
+      const isEmpty = hasFeature(site.node, "database-check") && (await neverHadFiles(site));
       if (isEmpty) empty.add(key);
-      if (isEmpty === undefined) this.#loop.markIn(RETRY_MS);
+      if (isEmpty === undefined) loop.markIn(RETRY_MS);
     }
-    if (empty.size > 0) await this.#store.update((tx) => vacate(tx, empty, this.#clock.now()));
-    if (vacatingPins(view).length > 0) this.#loop.mark();
+    if (empty.size > 0) await store.update((tx) => vacate(tx, empty, clock.now()));
+    if (vacatingPins(view).length > 0) loop.mark();
   }
 
-  async #finish(): Promise<void> {
-    const { view } = this.#store;
-    this.#loop.markIn(DEBOUNCE_MS);
+  async function finish(): Promise<void> {
+    loop.markIn(DEBOUNCE_MS);
     for (const [nodeId, pins] of Map.groupBy(vacatingPins(view), (pin) => pin.nodeId)) {
       const node = view.get("node", nodeId);
       const site = node && !isLost(node) ? { node, pins } : undefined;
       const users = site ? usersOf(site, view) : [];
       if (users.length > 0 && !users.some(isDesiredRunning)) continue;
       // Without the node's word, the slots stay.
-      const isEmpty = site !== undefined && users.length === 0 && (await this.#isEmpty(site)) === true;
-      await this.#store.update((tx) => {
+      const isEmpty = site !== undefined && users.length === 0 && (await neverHadFiles(site)) === true;
+      await store.update((tx) => {
         const hasEnded = isEmpty && usersOf(site, tx).length === 0;
         const marked = vacatingPins(tx).filter((pin) => pin.nodeId === nodeId);
         changePins(tx, marked, (pin) => (hasEnded ? undefined : pinAfter.occupancy(pin)));
       });
     }
   }
+
+  const work = () => (vacatingPins(view).length > 0 ? finish() : begin());
+  const loop = new ReconcileLoop({ name: "joining empty volumes", clock, log, debounceMs: DEBOUNCE_MS, work });
+  loop.watch(store, (changes) => mayChangeSplits(changes, hasSplits, view) && loop.mark());
+  if (allPins(view).length > 0) loop.mark();
+  return loop;
 }

@@ -17,10 +17,9 @@ import {
   type VolumeSearchResult,
 } from "../../../../volumes/volume-search.ts";
 import { isDesiredRunning } from "../../../common/tasks.ts";
-import { constraintsOf, meets } from "../../records/constraints.ts";
 import { plainVolumes, staysByRequest } from "../../records/pinned.ts";
 import { inForce, pinsOfName, pinsOn } from "../../records/volume.ts";
-import { allows, sharesVolumesWithReplicas } from "../pins/pins.ts";
+import { allows, mayRunOn, sharesVolumesWithReplicas } from "../pins/pins.ts";
 import type { Binding } from "./binding.ts";
 
 export interface FirstPinChoice {
@@ -64,7 +63,7 @@ export function chooseFirstPin(
     const node = view.get("node", copy.node.id);
     return node ? { ...copy, node } : [];
   });
-  const candidates = found.filter(({ node }) => meets(node, constraintsOf(task.spec) ?? []) && allows(bound, node));
+  const candidates = found.filter(({ node }) => mayRunOn(task, node) && allows(bound, node));
   const slots = candidates.length > 0 ? competingSlots(task, service, view) : [];
   const unanswered = describeUnanswered(result);
   if (candidates.length > slots.length) {
@@ -88,7 +87,7 @@ export function chooseFirstPin(
  * in a plain volume of that name count for more.
  */
 export function volumesWithOptions(task: Task, service: Service, { answers }: VolumeSearchResult): string[] {
-  const nodes = answers.filter(({ node }) => meets(node, constraintsOf(task.spec) ?? []));
+  const nodes = answers.filter(({ node }) => mayRunOn(task, node));
   return (staysByRequest(service) ? [] : plainVolumes(task, service)).flatMap((storage) => {
     const found = nodes.flatMap(({ node, volumes }) => volumes.get(volumeNameOnNode(task, storage, node)) ?? []);
     const isShared =

@@ -103,87 +103,68 @@ function lateCopyWarning(task: Task, view: Reader): string {
   );
 }
 
-export class LateAnswers {
-  readonly #store: ObjectStore;
-  readonly #clock: Clock;
-  readonly #callers: NodeCallers;
-  readonly #loop: ReconcileLoop;
+export function watchLateAnswers(
+  store: ObjectStore,
+  clock: Clock,
+  log: Logger,
+  callers: NodeCallers,
+): { close(): void } {
+  const { view } = store;
   /** The IDs of the tasks that have a warning. */
-  readonly #warned = new Set<string>();
+  const warned = new Set(view.all("task").flatMap(({ id, lateCopyWarning }) => (lateCopyWarning ? id : [])));
   /** The IDs of the records that have a pin with an unanswered search or a late copy. */
-  readonly #openIds = new Set<string>();
-  #nextSearchAt = -Infinity;
+  const openIds = new Set(view.all("pin").flatMap(({ id, pins }) => (pins.some(isOpen) ? id : [])));
+  const openPins = (from: Reader) => [...openIds].flatMap((id) => from.get("pin", id)?.pins.filter(isOpen) ?? []);
+  let nextSearchAt = -Infinity;
 
-  constructor(store: ObjectStore, clock: Clock, log: Logger, callers: NodeCallers) {
-    this.#store = store;
-    this.#clock = clock;
-    this.#callers = callers;
-    const work = async () => {
-      await this.#search();
-      await this.#warn();
-    };
-    this.#loop = new ReconcileLoop({ name: "searching for volumes", clock, log, debounceMs: DEBOUNCE_MS, work });
-    const markIfNeeded = () => {
-      if (this.#warned.size > 0 || this.#openIds.size > 0) this.#loop.mark();
-    };
-    for (const task of store.view.all("task")) if (task.lateCopyWarning) this.#warned.add(task.id);
-    for (const { id, pins } of store.view.all("pin")) if (pins.some(isOpen)) this.#openIds.add(id);
-    this.#loop.watch(store, (changes) => {
-      for (const { kind, action, object } of changes) {
-        if (kind === "pin" && action !== "remove" && object.pins.some(isOpen)) this.#openIds.add(object.id);
-        else if (kind === "pin") this.#openIds.delete(object.id);
-        if (kind !== "task") continue;
-        if (action !== "remove" && object.lateCopyWarning) this.#warned.add(object.id);
-        else this.#warned.delete(object.id);
-      }
-      markIfNeeded();
-    });
-    markIfNeeded();
-  }
-
-  close(): void {
-    this.#loop.close();
-  }
-
-  #openPins(view: Reader): VolumePin[] {
-    return [...this.#openIds].flatMap((id) => view.get("pin", id)?.pins.filter(isOpen) ?? []);
-  }
-
-  async #search(): Promise<void> {
-    const { view } = this.#store;
-    const pins = this.#openPins(view).filter((pin) => pinnedService(pin, view));
+  async function search(): Promise<void> {
+    const pins = openPins(view).filter((pin) => pinnedService(pin, view));
     const nodeIds = new Set(pins.flatMap(({ lateAnswers }) => lateAnswers.map(({ nodeId }) => nodeId)));
     const nodes = view.all("node").filter((node) => nodeIds.has(node.id) && !isLost(node) && canAnswer(node));
     if (nodes.length === 0) return;
-    const waitMs = this.#nextSearchAt - this.#clock.steady();
-    this.#loop.markIn(waitMs > 0 ? Math.ceil(waitMs) : SEARCH_INTERVAL_MS);
+    const waitMs = nextSearchAt - clock.steady();
+    loop.markIn(waitMs > 0 ? Math.ceil(waitMs) : SEARCH_INTERVAL_MS);
     if (waitMs > 0) return;
-    this.#nextSearchAt = this.#clock.steady() + SEARCH_INTERVAL_MS;
+    nextSearchAt = clock.steady() + SEARCH_INTERVAL_MS;
     const slotName = ({ serviceName, slot }: VolumePin) => `${serviceName}.${slot}`;
     const tasks = new Map<string, Task>();
     for (const pin of pins) {
       const service = pinnedService(pin, view);
       if (service) tasks.set(slotName(pin), nextTaskOf(service, pin.slot));
     }
-    const result = await searchVolumes([...tasks.values()], nodes, this.#callers, this.#clock);
-    await this.#store.update((tx) =>
-      changePins(tx, this.#openPins(tx), (pin) => {
+    const result = await searchVolumes([...tasks.values()], nodes, callers, clock);
+    await store.update((tx) =>
+      changePins(tx, openPins(tx), (pin) => {
         const task = tasks.get(slotName(pin));
         return task ? withAnswers(pin, task, result, tx) : pin;
       }),
     );
   }
 
-  async #warn(): Promise<void> {
-    const { view } = this.#store;
-    const ids = new Set(this.#warned);
-    for (const pin of this.#openPins(view)) {
+  async function warn(): Promise<void> {
+    const ids = new Set(warned);
+    for (const pin of openPins(view)) {
       const service = pin.lateAnswers.some(({ copy }) => copy !== "") && pinnedService(pin, view);
       if (service) for (const { id } of view.tasksOfService(service.id)) ids.add(id);
     }
-    await this.#store.batch([...ids], (tx, id) => {
+    await store.batch([...ids], (tx, id) => {
       const task = tx.get("task", id);
       if (task) setLateCopyWarning(tx, task, lateCopyWarning(task, tx));
     });
   }
+
+  const work = () => search().then(warn);
+  const loop = new ReconcileLoop({ name: "searching for volumes", clock, log, debounceMs: DEBOUNCE_MS, work });
+  loop.watch(store, (changes) => {
+    for (const { kind, action, object } of changes) {
+      if (kind === "pin" && action !== "remove" && object.pins.some(isOpen)) openIds.add(object.id);
+      else if (kind === "pin") openIds.delete(object.id);
+      if (kind !== "task") continue;
+      if (action !== "remove" && object.lateCopyWarning) warned.add(object.id);
+      else warned.delete(object.id);
+    }
+    if (warned.size + openIds.size > 0) loop.mark();
+  });
+  if (warned.size + openIds.size > 0) loop.mark();
+  return loop;
 }

@@ -26,10 +26,9 @@ import { FilterPipeline } from "../../scheduler/filters.ts";
 import type { NodeInfo, NodeSet } from "../../scheduler/nodes.ts";
 import { type Placed, placeTasks } from "../../scheduler/place.ts";
 import { nameOf, nodeNameOf } from "../../../../status/names.ts";
-import { constraintsOf, meets } from "../../records/constraints.ts";
 import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch, volumesWithOptions } from "./first-pin.ts";
 import type { VolumeSearches } from "./volume-searches.ts";
-import { allows, excludesNode, pinnedSources, pinSlot } from "../pins/pins.ts";
+import { allows, excludesNode, mayRunOn, pinnedSources, pinSlot } from "../pins/pins.ts";
 import { movedAwayText, pinWaitText } from "./wait-texts.ts";
 
 export type PinRemarks = Pick<FirstPinChoice, "note" | "warning" | "unanswered">;
@@ -62,6 +61,15 @@ const dataWaitOf = (task: Task, explanation: string): PinnedPlacement => ({
   explanation,
   awaitsData: true,
 });
+
+type Attempt = Readonly<{ service: Service; task: Task; binding: Binding; all: NodeInfo[]; now: number }>;
+
+/** A group's first task decides for all, so it takes a node that all their constraints allow, if there is one. */
+function nodesForGroup({ service, task, binding: { followers } }: Attempt, among: NodeInfo[]): NodeInfo[] {
+  const members = [pinnedModel(task, service), ...followers.map(modelTask)];
+  const common = followers.length > 0 ? among.filter(({ node }) => members.every((it) => mayRunOn(it, node))) : [];
+  return common.length > 0 ? common : among;
+}
 
 /** Schedules tasks. Those of pinned services are scheduled one at a time, so that each sees the earlier pins. */
 export class PinnedPlacer implements PassRules {
@@ -217,31 +225,19 @@ export class PinnedPlacer implements PassRules {
         return wait ? [[info, wait] as const] : [];
       }),
     );
-    const placed = this.#placeWithCopy(
-      service,
-      task,
-      binding,
-      all,
-      now,
-      all.filter((info) => !waits.has(info)),
-    );
+    const among = all.filter((info) => !waits.has(info));
+    const placed = this.#placeWithCopy({ service, task, binding, all, now }, among);
     const [wait] = waits.values();
     return wait && placed.unplaced.length > 0 && !placed.awaitsData ? dataWaitOf(task, wait) : placed;
   }
 
   /** Before a slot's first pin, this looks for an existing copy of its volume. */
-  #placeWithCopy(
-    service: Service,
-    task: Task,
-    binding: Binding,
-    all: NodeInfo[],
-    now: number,
-    among: NodeInfo[],
-  ): PinnedPlacement {
+  #placeWithCopy(attempt: Attempt, among: NodeInfo[]): PinnedPlacement {
+    const { service, task, binding } = attempt;
     const searches = this.#inputs?.searches;
     const { warning } = binding;
     if (!searches || !needsVolumeSearch(binding, nameOf(service))) {
-      return { ...this.#placeForGroup(service, task, binding, all, now, among), remarks: { warning } };
+      return { ...this.#place(attempt, nodesForGroup(attempt, among)), remarks: { warning } };
     }
     const result = searches.resultFor(binding.model);
     if (!result) {
@@ -257,9 +253,9 @@ export class PinnedPlacer implements PassRules {
     if (choice.wait) return dataWaitOf(task, choice.wait);
     const remarks = { ...choice, warning: [warning, choice.warning].filter(Boolean).join("; ") };
     const { copy } = choice;
-    if (!copy) return { ...this.#placeForGroup(service, task, binding, all, now, among), remarks };
+    if (!copy) return { ...this.#place(attempt, nodesForGroup(attempt, among)), remarks };
     const there = among.filter(({ node }) => node.id === copy.node.id);
-    const placed = this.#place(service, task, binding, all, now, there);
+    const placed = this.#place(attempt, there);
     if (placed.placements.length > 0) return { ...placed, remarks };
     const names = copy.volumes.map(({ name }) => storageName(name)).join(" and ");
     return dataWaitOf(
@@ -269,16 +265,7 @@ export class PinnedPlacer implements PassRules {
     );
   }
 
-  /** A group's first task decides for all, so it takes a node that all their constraints allow, if there is one. */
-  #placeForGroup(service: Service, task: Task, binding: Binding, all: NodeInfo[], now: number, among: NodeInfo[]) {
-    const constraints = [pinnedModel(task, service), ...binding.followers.map(modelTask)].flatMap(
-      ({ spec }) => constraintsOf(spec) ?? [],
-    );
-    const common = binding.followers.length > 0 ? among.filter(({ node }) => meets(node, constraints)) : [];
-    return this.#place(service, task, binding, all, now, common.length > 0 ? common : among);
-  }
-
-  #place(service: Service, task: Task, { bound }: Binding, all: NodeInfo[], now: number, among: NodeInfo[]): Placed {
+  #place({ service, task, binding: { bound }, all, now }: Attempt, among: NodeInfo[]): Placed {
     const refuse = (explanation: string): Placed => ({ placements: [], unplaced: [task], explanation });
     const pinned = among.filter(({ node }) => allows(bound, node));
     const holdOn = ({ node }: NodeInfo) => this.holdOn(task, node.id);
