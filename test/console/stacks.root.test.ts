@@ -236,6 +236,8 @@ test("new content of a secret is previewed as an update of the services that use
 
 test("an export lists the settings that a file cannot express", async () => {
   await docker("service", "update", "--detach", "--group-add", "audio", "--dns-option-add", "ndots:2", "shop_agent");
+  // These leave their lists in another order than a deploy does.
+  await docker("service", "update", "--detach", "--env-add", "A=1", "--publish-add", "10000:82", "shop_web");
   const { file, omitted } = await request<StackExport>("shop", "compose");
   assert.deepEqual(omitted.toSorted(), ["shop_agent: DNSConfig.Options", "shop_agent: Groups"]);
   assert.match(file, /^# Not expressed in this file.*\n(?:# .*\n)*# {3}shop_agent: Groups\n/);

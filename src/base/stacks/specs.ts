@@ -22,16 +22,25 @@ export function differingPaths(a: unknown, b: unknown, path: readonly string[] =
   return [...keys].flatMap((key) => differingPaths(left[key], right[key], [...path, key]));
 }
 
+const fileOf = (reference: unknown) => String(valueAt(reference, ["File", "Name"]));
+
 /**
- * Normalizes a spec for comparison. It drops the image label, and sorts the secrets and configs, because the CLI sends
- * two references to the same one in random order.
+ * The lists whose order means nothing, with their sort keys. `stack deploy` sends two references to one secret in random
+ * order, and orders variables and ports differently from `service update`. Of two variables of one name, the last counts.
  */
+const unorderedLists: readonly (readonly [string[], (item: unknown) => string])[] = [
+  [[...containerPath, "Secrets"], fileOf],
+  [[...containerPath, "Configs"], fileOf],
+  [[...containerPath, "Env"], (entry) => String(entry).split("=", 1).join()],
+  [["EndpointSpec", "Ports"], (port) => String(valueAt(port, ["PublishedPort"]) ?? 0).padStart(5, "0")],
+];
+
+/** Normalizes a spec for comparison. It drops the image label, and sorts the unordered lists. */
 export function comparableSpec(spec: unknown): unknown {
-  const fileOf = (reference: unknown) => String(valueAt(reference, ["File", "Name"]));
   let result = withValue(spec, ["Labels", IMAGE_LABEL], undefined);
-  for (const key of ["Secrets", "Configs"]) {
-    const references = listAt(spec, ...containerPath, key).toSorted((a, b) => fileOf(a).localeCompare(fileOf(b)));
-    if (references.length > 0) result = withValue(result, [...containerPath, key], references);
+  for (const [path, keyOf] of unorderedLists) {
+    const items = listAt(spec, ...path).toSorted((a, b) => Number(keyOf(a) > keyOf(b)) - Number(keyOf(a) < keyOf(b)));
+    if (items.length > 0) result = withValue(result, path, items);
   }
   return result;
 }
