@@ -150,16 +150,23 @@ async function rehearseDeploy(api: SwarmApi, request: ApiRequest, recorded: Reco
     const body = bodyOf(given, draftIds);
     const service: Service | undefined = control.named("service", body.Name);
     try {
-      // Choosing the image of a new service refuses nothing, and may take seconds.
+      // Choosing the image of a new service refuses nothing, and may take seconds unless the registry has been asked.
       const pinImage: SwarmApi["pinImage"] = async (deployment) =>
-        service ? await api.pinImage({ ...deployment, control, wasLookedUp }) : [];
-      const { spec } = await resolveSpec({ ...api, pinImage }, draft, request, body, service?.id);
+        service || wasLookedUp ? await api.pinImage({ ...deployment, control, wasLookedUp }) : [];
+      const { spec, container, imageWarnings } = await resolveSpec(
+        { ...api, pinImage },
+        draft,
+        request,
+        body,
+        service?.id,
+      );
       const { warnings, scalingWait } = dataOutlook(control, spec);
       const before = service?.spec && inspectedSpec(service.spec);
       const after = normalizedSpec(control, bodyOf(given, storedIds));
       const newImage = service && newImageOf(control, service, spec);
       const notes = { ...(newImage && { newImage }), ...(scalingWait && { scalingWait }) };
-      return [{ spec, view: { name: body.Name, before, after, warnings, ...notes } }];
+      const pinned = container.imagePin && { isImagePinned: true };
+      return [{ spec, imageWarnings, view: { name: body.Name, before, after, warnings, ...notes, ...pinned } }];
     } catch (error) {
       problems.push(problemText(`service ${body.Name}`, error));
       return [];
@@ -170,8 +177,10 @@ async function rehearseDeploy(api: SwarmApi, request: ApiRequest, recorded: Reco
   const { previews, warnings, problems: refusals } = await rehearseSpecs(api, draft, specs);
   if (problems.length + refusals.length > 0) throw invalid([...problems, ...refusals].sort().join("\n"));
   const services = [...previews].flatMap(([name, plan]): PlannedService<PlanView>[] =>
-    resolved.flatMap(({ view }) =>
-      view.name === name ? { ...view, ...(plan && { plan }), writeWarnings: warnings.get(name) ?? [] } : [],
+    resolved.flatMap(({ view, imageWarnings }) =>
+      view.name === name
+        ? { ...view, ...(plan && { plan }), writeWarnings: [...imageWarnings, ...(warnings.get(name) ?? [])] }
+        : [],
     ),
   );
   return { services, contents };

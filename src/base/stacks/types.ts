@@ -13,6 +13,8 @@ export interface PlannedService<Plan = unknown> {
   readonly warnings: readonly string[];
   /** The image that its name will stand for, if that changes: an ID with its manager, or a digest. */
   readonly newImage?: string;
+  /** Its nodes get the image by its ID from the swarm, and not from a registry. */
+  readonly isImagePinned?: boolean;
   /** The warnings that its creation or update would return. */
   readonly writeWarnings?: readonly string[];
   /** Why its replicas after the first would wait. */

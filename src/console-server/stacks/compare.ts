@@ -7,6 +7,7 @@ import { planStack, recordStack, type StackPlan } from "../../base/stacks/plan.t
 import type { RecordedService } from "../../base/stacks/recorder.ts";
 import type { RunningStack } from "../../base/stacks/running.ts";
 import { listAt } from "../../base/stacks/specs.ts";
+import type { StackComparison } from "../../base/stacks/types.ts";
 import { type DockerCli, runStackDeploy } from "./cli.ts";
 import { isUnanchored, type StackUpload, withUserPaths } from "./upload.ts";
 
@@ -20,6 +21,22 @@ function refuseUnanchoredBinds({ name, spec }: RecordedService): void {
       );
     }
   }
+}
+
+const lookupNotice = /^image (\S+) could not be accessed on a registry[\s\S]*?versions of the image\.$/gm;
+
+/**
+ * The CLI says for each service whose image no registry has that its nodes may run different images. This keeps one
+ * such notice for each image, and none if the managers pin it.
+ */
+export function cliWarnings({ services, warnings }: Pick<StackComparison, "services" | "warnings">): string[] {
+  const imageOf = (spec: unknown) => valueAt(spec, ["TaskTemplate", "ContainerSpec", "Image"]);
+  const unpinned = new Set(services.flatMap(({ after, isImagePinned }) => (isImagePinned ? [] : imageOf(after))));
+  return warnings
+    .join("\n")
+    .replace(lookupNotice, (notice, image) => (unpinned.delete(image) ? notice : ""))
+    .split("\n")
+    .filter(Boolean);
 }
 
 export async function planUpload(

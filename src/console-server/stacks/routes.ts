@@ -14,7 +14,7 @@ import { type ConsoleRoute, consoleRoute, pageJson } from "../routes.ts";
 import { listContents } from "../secrets.ts";
 import type { ApplyOutcome, StackExport, UploadPreview } from "../types.ts";
 import { findDockerCli } from "./cli.ts";
-import { planUpload } from "./compare.ts";
+import { cliWarnings, planUpload } from "./compare.ts";
 import { stackFileOf } from "./export.ts";
 import { historyRoutes } from "./history.ts";
 import { parseUpload, type StackUpload, unsetVariables } from "./upload.ts";
@@ -38,6 +38,7 @@ function omissions({ comparison: { services, networks, others } }: StackPlan): s
 
 const previewOf = (comparison: StackComparison, upload: StackUpload): UploadPreview => ({
   ...comparison,
+  warnings: cliWarnings(comparison),
   unsetVariables: unsetVariables(upload),
 });
 
