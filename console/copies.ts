@@ -7,10 +7,12 @@ export interface VolumeUse {
   readonly volume: SlotVolumeView;
 }
 
+const isLocalVolume = ({ kind }: SlotVolumeView) => kind === "local" || kind === "anonymous";
+
 /** By the name of a local volume. */
 export const volumeUses = (slots: readonly StatefulSlotView[]): Map<string, VolumeUse[]> =>
   Map.groupBy(
-    slots.flatMap((slot) => slot.volumes.flatMap((volume) => (volume.kind === "local" ? { slot, volume } : []))),
+    slots.flatMap((slot) => slot.volumes.flatMap((volume) => (isLocalVolume(volume) ? { slot, volume } : []))),
     ({ volume }) => volume.source,
   );
 
