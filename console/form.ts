@@ -238,7 +238,7 @@ export const fields: readonly Field[] = [
   {
     name: "env",
     label: "Environment",
-    hint: 'NAME=value or NAME="two\\nlines", one per line',
+    hint: 'NAME=value or NAME="two\\nlines", one per line; a # in a value is kept',
     tall: true,
     ...variables,
   },

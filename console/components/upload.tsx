@@ -62,7 +62,7 @@ export function AttachmentFields({ value, change, fail }: AttachmentProps) {
           id="stack-variables"
           rows={3}
           spellcheck={false}
-          placeholder="NAME=value"
+          placeholder={'NAME=value # comment\nNAME="a # in quotes is kept"'}
           value={variables}
           onInput={(event) => change({ ...value, variables: event.currentTarget.value })}
         />
