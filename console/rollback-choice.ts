@@ -42,5 +42,5 @@ export function choiceOf(
   const excluded = [...decisions].flatMap(([name, decision]) => (decision === "stay" ? name : []));
   const needsNames =
     back.some(([, { question }]) => question !== "") || excluded.some((name) => candidates.get(name)?.isStarted);
-  return { release, services: needsNames ? back.map(([name]) => name) : [], excluded };
+  return { release, services: needsNames ? back.map(([name]) => name).sort() : [], excluded };
 }

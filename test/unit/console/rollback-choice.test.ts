@@ -15,8 +15,8 @@ test("services are named only if one would otherwise stay, or would be started",
   const cases: [Record<string, Decision>, string[], string[]][] = [
     [{}, [], []],
     [{ db: "stay", migrate: "stay", web: "stay" }, [], ["db", "migrate", "web"]],
-    [{ db: "back" }, ["web", "worker", "db"], []],
-    [{ db: "back", web: "stay" }, ["worker", "db"], ["web"]],
+    [{ db: "back" }, ["db", "web", "worker"], []],
+    [{ db: "back", web: "stay" }, ["db", "worker"], ["web"]],
     [{ db: "stay", worker: "stay" }, ["web"], ["db", "worker"]],
   ];
   for (const [decisions, services, excluded] of cases) {
