@@ -315,15 +315,12 @@ test("two users publish one port of the tasks twice", async () => {
 
 test("a form stores what the CLI would, refuses what it would, and shows the engine's warnings", async () => {
   await open("/services");
-  await page.getByLabel("Replicas of db").pressSequentially(".7");
-  await button("Scale").click();
-  assert.equal(await page.locator(".scale input:invalid").count(), 1);
   await button("Create a service …").click();
   await page.getByLabel("Name").fill("db");
   await page.getByLabel("Image").fill("redis");
   for (const [label, wrong, message, right] of [
     ["Replicas", "2.7", /expected a whole number/, "2"],
-    ["Environment", "export A=1", /cannot contain white space/, "# comment\nA=2"],
+    ["Environment", "export A=1", /cannot contain white space/, "# comment\nA=2 #3"],
   ] as const) {
     const field = page.getByRole("dialog").getByLabel(label);
     await field.fill(wrong);
@@ -334,10 +331,77 @@ test("a form stores what the CLI would, refuses what it would, and shows the eng
   const { promise: sent, resolve } = Promise.withResolvers<unknown>();
   engine.routes.set("POST /services/create", (_, body) => resolve(body) ?? { ID: "db", Warnings: ["it is odd"] });
   await button(/^Create$/).click();
-  const TaskTemplate = { ContainerSpec: { Image: "redis:latest", Env: ["A=2"] } };
+  const TaskTemplate = { ContainerSpec: { Image: "redis:latest", Env: ["A=2 #3"] } };
   assert.deepEqual(await sent, { Name: "db", Mode: { Replicated: { Replicas: 2 } }, TaskTemplate });
   await page.getByRole("heading", { name: "db", exact: true }).waitFor();
   await page.getByRole("alert").getByText("it is odd").waitFor();
+  await page.getByLabel("Replicas of db").pressSequentially(".7");
+  await button("Scale").click();
+  assert.equal(await page.locator(".scale input:invalid").count(), 1);
+});
+
+test("a preview shows the engine's warnings, and a drain's shows every task", async () => {
+  const warnings = ["the rollback skips a release", "this update is stop-first and not start-first"];
+  engine.routes.set("POST /skein/v1/services/db/plan", () => ({ ...plan, warnings }));
+  await open("/services/db");
+  await button("Restart …").click();
+  for (const warning of warnings) await page.getByRole("dialog").getByText(warning).waitFor();
+
+  const step = { service: "web", what: "moves", from: "w", to: "m", why: "" };
+  const steps = Array.from({ length: 20 }, (_, at) => ({ ...step, slot: at + 1 }));
+  engine.routes.set("POST /skein/v1/nodes/w/plan", () => ({ ...plan, steps, counts: { moves: 20 } }));
+  engine.routes.set("GET /skein/v1/nodes/w/drain/volumes", () => ({ slots: [], left: [] }));
+  engine.routes.set("GET /nodes/w", () => ({ ID: "w", Version: { Index: 1 }, Spec: { Availability: "active" } }));
+  await open("/nodes/w");
+  await button("Drain …").click();
+  await page.getByText("web.20").waitFor();
+  const cut = `[...document.querySelectorAll("dialog *")]
+    .filter((one) => getComputedStyle(one).overflowY !== "visible" && one.scrollHeight > one.clientHeight)
+    .map((one) => one.className)`;
+  assert.deepEqual(await page.evaluate(cut), []);
+});
+
+const ANONYMOUS = "a".repeat(64);
+
+function setPinnedVolume(): void {
+  const node = { id: "m", name: "m", state: "ready" };
+  const volume = { source: ANONYMOUS, kind: "anonymous", node, pin: "pinned", otherCopies: [], oldCopies: [] };
+  const slot = { name: "db.1", service: "db", serviceId: "db", slot: 1, pinnedBy: ["default"], volumes: [volume] };
+  engine.routes.set("GET /skein/v1/slots", () => ({ slots: [slot], unreachable: [] }));
+  engine.routes.set("GET /skein/v1/old-copies", () => ({ copies: [], unreachable: [] }));
+  engine.routes.set("GET /containers/json", () => [{ Names: ["/old"], Mounts: [{ Type: "volume", Name: "moved" }] }]);
+  const tombstone = { Name: "moved", Driver: "local", Status: { move: "it has moved", movedTo: "w" } };
+  const own = [{ Name: ANONYMOUS, Driver: "local" }, tombstone];
+  engine.routes.set("GET /volumes", (_query, _body, on) => ({ Volumes: on === "w" ? [] : own }));
+}
+
+test("the removal of a volume says whether it is a database's anonymous volume or only a tombstone", async () => {
+  setPinnedVolume();
+  await open("/volumes");
+  const dialog = page.getByRole("dialog");
+  const removeFrom = (name: string) => page.getByRole("row", { name }).getByRole("button", { name: "Remove" }).click();
+  await removeFrom("current data of db.1");
+  await dialog.getByText("This is the current data of db.1.").waitFor();
+  await button("Cancel").click();
+  await removeFrom("tombstone");
+  await dialog.getByText("This removes only the tombstone.").waitFor();
+  assert.doesNotMatch(await dialog.innerText(), /stopped container|data is deleted/i);
+});
+
+test("on a phone, where tables have no heads, a pin and a flow's ends have labels", async () => {
+  setPinnedVolume();
+  const ends = { caller: { kind: "service", name: "web" }, callee: { kind: "service", name: "db" } };
+  const flow = { ...ends, network: "back", protocol: "tcp", port: 1, verdict: "allowed", label: "", count: 2 };
+  engine.routes.set("GET /skein/v1/flows", () => ({
+    flows: [{ ...flow, first: 1, last: 1 }],
+    periods: [],
+    warnings: [],
+  }));
+  await page.setViewportSize({ width: 360, height: 800 });
+  await open("/volumes");
+  assert.match(await page.getByRole("row", { name: "by default" }).innerText(), /pinned by default/);
+  await open("/flows");
+  assert.match(await page.getByRole("row", { name: "allowed" }).innerText(), /from web\s+to db/);
 });
 
 test("an edit changes only what was typed, and no refusal loses it", async () => {

@@ -213,13 +213,14 @@ test("the engine's warnings are in the previews of an edit and of its rollback",
   await lab.ok("manager", "service", "rm", "wary");
 });
 
-test("a service with a volume is rolled back, and what its releases need is not unused", async () => {
+test("services with and without a volume are rolled back, and what their releases need is not unused", async () => {
   const target = { kind: "unix", path: lab.host("manager").socket } as const;
   const { route } = findRoute(stackRoutes(target), "POST", "/api/stacks/site/deploy");
   const user = { name: "ann", from: "here", role: "admin" } as const;
   for (const V of ["1", "2", "3"]) {
     const app = { image: "skein/hello", environment: { V }, volumes: ["data:/data"], configs: ["page"] };
-    const services = { app: { ...app, deploy: { replicas: 0 } } };
+    const deploy = { replicas: 0 };
+    const services = { app: { ...app, deploy }, web: { image: "skein/box", environment: { V }, deploy } };
     const file = JSON.stringify({
       version: "3.9",
       services,
@@ -232,7 +233,16 @@ test("a service with a volume is rolled back, and what its releases need is not 
   const dialog = page.getByRole("dialog");
   const rollBack = (release: number) => page.getByRole("button", { name: `Roll back to ${release} …` });
   const variables = () =>
-    lab.ok("manager", "service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "site_app");
+    lab.ok(
+      "manager",
+      "service",
+      "inspect",
+      "--format",
+      "{{.Spec.TaskTemplate.ContainerSpec.Env}}",
+      "site_app",
+      "site_web",
+    );
+  const takeBack = dialog.getByRole("group", { name: "site_app" }).getByLabel("Take back");
   await page.goto(at(changing, "/configs?q=site"));
   await page.getByRole("row", { name: /^site_page\.v1 .* release 1 of site/ }).waitFor();
 
@@ -242,12 +252,12 @@ test("a service with a volume is rolled back, and what its releases need is not 
   const submit = dialog.getByRole("button", { name: "Roll back", exact: true });
   await dialog.getByText(/^site_app has data/).waitFor();
   assert.ok(await submit.isDisabled());
-  await dialog.getByLabel("Take back").check();
-  await dialog.getByText("skein rollback site 1 site_app").waitFor();
+  await takeBack.check();
+  await dialog.getByText("skein rollback site 1 site_app site_web").waitFor();
   assert.deepEqual(await accessibilityViolations(page), []);
   await submit.click();
   await page.getByText(/rollback to 1$/).waitFor();
-  assert.equal(await variables(), "[V=1]");
+  assert.equal(await variables(), "[V=1]\n[V=1]");
 
   await page.getByRole("button", { name: "Compose file …" }).click();
   const [saved] = await Promise.all([page.waitForEvent("download"), dialog.getByText("Download").click()]);
@@ -259,10 +269,14 @@ test("a service with a volume is rolled back, and what its releases need is not 
   await lab.ok("manager", "config", "rm", "site_page.v2");
   await rollBack(2).click();
   browser.expectFailures(/rollback-plan 400/);
-  await dialog.getByLabel("Take back").check();
+  await takeBack.check();
   await dialog.getByText(/the content that config site_page had in release 2 was removed/).waitFor();
   await page.goto(at(changing, "/events?q=site"));
-  await page.getByText("to release 1: site_app").waitFor();
+  await page.getByText(/to release 1: .*site_app/).waitFor();
+  await page.goto(at(changing, "/stacks/site"));
+  await page.getByRole("button", { name: "Remove …" }).click();
+  await dialog.getByText(/^Its history of releases is deleted/).waitFor();
+  await page.goto("about:blank");
   await lab.ok("manager", "stack", "rm", "site");
 });
 
@@ -573,6 +587,8 @@ test("a Compose file is previewed before it is deployed; removing a published se
   await dialog.getByLabel("Compose file", { exact: true }).fill(service("skein/hello", 1));
   await dialog.getByRole("button", { name: "Preview changes" }).click();
   await dialog.getByText("New: network shop_default.").waitFor();
+  await dialog.getByText(/image skein\/hello:latest needs no registry/).waitFor();
+  assert.doesNotMatch(await dialog.innerText(), /could not be accessed/);
   assert.equal((await lab.ok("manager", "stack", "ls", "--format", "{{.Name}}")).trim(), "", "nothing is done yet");
   await dialog.getByRole("button", { name: "Apply" }).click();
   await page.getByRole("heading", { name: "shop" }).waitFor();

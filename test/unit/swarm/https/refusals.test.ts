@@ -195,6 +195,7 @@ test("an own certificate must be usable, needs no order, and follows its stack's
   await assert.rejects(site("b.example.com"), /is not for b\.example\.com/);
   await site(A);
   await assert.rejects(control.removeSecret(secret.id), /in use by the following service: shop_web/);
+  assert.deepEqual(control.contentUses().get(secret.id), { services: ["shop_web"], rollbacks: [], releases: [] });
   const replace = (pem: string) =>
     control.updateSecret(
       secret.id,

@@ -610,6 +610,33 @@ test("ten releases and the last good one keep their secrets and images, until th
   assert.deepEqual(control.internalSecrets(""), []);
 });
 
+test("a secret is used by its service, its rollback and its releases", async (t) => {
+  const world = await swarm(t);
+  const usesOfSecret = (name: string) => world.control.contentUses().get(world.control.named("secret", name)?.id ?? "");
+  await world.release({ web: { image: "app:1", usesSecret: true } }, "key");
+  const releases = [{ stack: "shop", number: 1 }];
+  assert.deepEqual(usesOfSecret("shop_key"), { services: ["shop_web"], rollbacks: [], releases });
+  await world.release({ web: { image: "app:2" } });
+  assert.deepEqual(usesOfSecret("shop_key"), { services: [], rollbacks: ["shop_web"], releases });
+  await world.release({ web: { image: "app:3" } });
+  assert.deepEqual(usesOfSecret("shop_key"), { services: [], rollbacks: [], releases });
+});
+
+test("the preview of a service's rollback warns of a skipped release, and that of an update of start-first", async (t) => {
+  const world = await swarm(t);
+  const preview = async (query: string, body: object) => {
+    const service = world.named("db");
+    const path = `/skein/v1/services/${service.id}/plan?version=${versionOf(service)}${query}`;
+    return JSON.stringify(await call(world.target, { method: "POST", path, body }));
+  };
+  const db = (image: string, env = "") => ({ image, env, volume: "db" });
+  await world.release({ db: db("postgres:1") });
+  const next = { ...specOf("db", db("postgres:2"), ""), UpdateConfig: { Order: "start-first" } };
+  assert.match(await preview("", next), /this update is stop-first and not start-first/);
+  for (const env of ["N=1", "N=2"]) await world.release({ db: db("app:broken", env) });
+  assert.match(await preview("&rollback=previous", next), /the rollback skips a release/);
+});
+
 test("a path that relies on a sibling's password is open neither in a first deploy nor in a rename", async (t) => {
   const world = await swarm(t);
   const { control } = world;
