@@ -157,13 +157,27 @@ const cluster = z.object({
   advertiseAddress: z.string(),
   dataPathAddress: z.string(),
   dataPathPort: z.number(),
+  isBehindNat: z.boolean().optional(),
 });
 
 const forwarding = z.object({ isDenialPolicy: z.boolean() });
 
 const wireguardHosts = z.array(
-  z.object({ publicKey: z.string(), port: z.number(), address: z.string(), seen: z.string() }),
+  z.object({
+    publicKey: z.string(),
+    port: z.number(),
+    address: z.string(),
+    seen: z.string(),
+    lanAddress: z.string().optional(),
+    seenPort: z.number().optional(),
+    gossipAddress: z.string().optional(),
+    isManager: z.boolean().optional(),
+    relay: z.string().optional(),
+  }),
 );
+
+/** `relay` is the public key of the manager through which this host reaches it. */
+export type StoredWireguardHost = WireguardHost & { readonly relay?: string | undefined };
 
 const removedNodes = z.array(z.object({ nodeId: z.string(), addr: z.string(), expiresAt: z.number() }));
 
@@ -277,11 +291,11 @@ export class NetworkStore {
   }
 
   /** Returns the WireGuard hosts and keys that the managers last sent. */
-  wireguardHosts(): WireguardHost[] | undefined {
+  wireguardHosts(): StoredWireguardHost[] | undefined {
     return this.#parse(this.#wireguard, wireguardHosts);
   }
 
-  saveWireguardHosts(hosts: readonly WireguardHost[] | undefined): void {
+  saveWireguardHosts(hosts: readonly StoredWireguardHost[] | undefined): void {
     if (hosts) replaceFile(this.#wireguard, JSON.stringify(hosts));
     else rmSync(this.#wireguard, { force: true });
   }

@@ -254,6 +254,8 @@ export interface ClusterNetworking {
   readonly dataPathAddress: string;
   /** 4789 unless the cluster says otherwise. */
   readonly dataPathPort: number;
+  /** The advertised and data path addresses then only identify this host; see `plan/nat.ts`. */
+  readonly isBehindNat?: boolean | undefined;
 }
 
 /** A WireGuard peer, as the managers distribute it. */
@@ -265,6 +267,13 @@ export interface WireguardHost {
   readonly address: string;
   /** The source address that the managers see; "" if unknown. */
   readonly seen: string;
+  /** Set for a host behind NAT: its address on its own network. */
+  readonly lanAddress?: string | undefined;
+  /** For such a host: the source port that goes with `seen`. */
+  readonly seenPort?: number | undefined;
+  /** Its advertised address, if that differs from `address`. */
+  readonly gossipAddress?: string | undefined;
+  readonly isManager?: boolean | undefined;
 }
 
 /** The parts of networking that a host's kernel or libnftables may be unable to do. */

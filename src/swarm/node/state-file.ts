@@ -21,6 +21,10 @@ const schema = z.looseObject({
   localAddrs: z.array(z.string()).optional(),
   /** The value that `advertiseAddr` had before the host lost that address. */
   previousAddr: z.string().optional(),
+  /** The node is reached through WireGuard (`status/nat.ts`). `advertiseAddr` is then its address on its own network. */
+  behindNat: z.boolean().optional(),
+  /** No manager has reached the node since it joined. */
+  unreached: z.boolean().optional(),
   /** The message with which this host was refused because another host has its node identity. */
   duplicate: z.string().optional(),
   /**

@@ -86,6 +86,9 @@ export const featureTable = {
   "default-encryption": {
     help: "as a manager, gives new networks the swarm's default encryption, and has joining hosts probe it",
   },
+  nat: {
+    help: "reaches nodes behind NAT through WireGuard; as a manager, admits them and forwards between them",
+  },
   https: {
     help: "runs the HTTPS proxy and the services behind it; as a manager, gets and delivers certificates",
     taskObstacle: ({ networks }) =>
