@@ -10,6 +10,7 @@ import type { Network, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { canonicalIp, parseIp } from "../../../../base/net/address.ts";
 import { formatHostPort } from "../../../../base/net/host-port.ts";
+import { isBehindNat } from "../../../status/nat.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { StoreChange } from "../../../store/store.ts";
 import { requiredEncryptionOf } from "./encryption.ts";
@@ -77,11 +78,11 @@ function bestClaims(claims: KeyClaim[], value: (claim: KeyClaim) => string, rank
 }
 
 /**
- * All hosts' keys, if any network needs them. A host that rejoined may appear twice, and no node may take over
+ * All hosts' keys, if a network or a node behind NAT needs them. A host that rejoined may appear twice, and no node may take over
  * another's key or address. So the earlier claim wins, but an address belongs to the node that connects from it.
  */
 export function wireguardHosts(store: Reader): WireguardHosts {
-  const needed = store.all("network").some(isWireguard);
+  const needed = store.all("network").some(isWireguard) || store.all("node").some(isBehindNat);
   if (!needed) return create(WireguardHostsSchema);
   const claims = store.all("node").flatMap((node) => {
     const key = advertisedKeyOf(node);

@@ -1,10 +1,12 @@
 /** The scheduler's node filters, with SwarmKit's order and messages. */
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Network, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { type EngineDescription, Mount_Type, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import { hasPublishLabels } from "../../../../base/net/publish-labels.ts";
+import { count } from "../../../../base/text.ts";
 import { hasFeature, requiredFeatures } from "../../../specs/features.ts";
+import { reachObstacle, worksBehindNat } from "../../../status/nat.ts";
 import { isSkeinNode } from "../../common/tasks.ts";
 import { canEncrypt, requiredEncryptionOf, encryptionNames } from "../overlay/encryption.ts";
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
@@ -166,8 +168,34 @@ function tunnels(task: Task, all: readonly NodeInfo[]): Filter | undefined {
   };
   return {
     check: ({ node }) => !(lacksIpv6(node) && over6()),
-    explain: (count) => `network ${first.spec?.annotations?.name ?? ""}: ${TUNNEL} missing ${on(count)}`,
+    explain: (nodes) => `network ${first.spec?.annotations?.name ?? ""}: ${TUNNEL} missing ${on(nodes)}`,
   };
+}
+
+/** Skips nodes that the others could not reach on the task's networks. */
+function reach(task: Task): Filter[] {
+  const networks = task.networks.flatMap(({ network }) => (network && isTunnelled(network) ? network : []));
+  const unless = (
+    obstacle: "nat" | "unreached",
+    network: Network | undefined,
+    text: (nodes: string) => string,
+  ): Filter[] =>
+    network
+      ? [
+          {
+            check: ({ node }) => reachObstacle(node, network) !== obstacle,
+            explain: (nodes) => `network ${network.spec?.annotations?.name ?? ""} ${text(count(nodes, "node"))}`,
+          },
+        ]
+      : [];
+  return [
+    ...unless("unreached", networks[0], (nodes) => `spans hosts: no manager has reached ${nodes}`),
+    ...unless(
+      "nat",
+      networks.find((network) => !worksBehindNat(network)),
+      (nodes) => `is not encrypted with WireGuard: ${nodes} behind NAT`,
+    ),
+  ];
 }
 
 const features = (task: Task): Filter[] =>
@@ -187,7 +215,18 @@ function maxReplicas(task: Task): Filter | undefined {
 
 /** The filters that apply to this task. */
 function filtersFor(task: Task, all: readonly NodeInfo[]): Filter[] {
-  const optional = [resources, plugins, constraints, platforms, ports, publishing, encryption, tunnels, maxReplicas];
+  const optional = [
+    resources,
+    plugins,
+    constraints,
+    platforms,
+    ports,
+    publishing,
+    reach,
+    encryption,
+    tunnels,
+    maxReplicas,
+  ];
   return [ready(task), ...optional.flatMap((make) => make(task, all) ?? []), ...features(task)];
 }
 

@@ -142,6 +142,32 @@ test("tasks on encrypted networks go where packets can be encrypted", () => {
   assert.deepEqual(counts([windows, plain]), [1, 1]);
 });
 
+test("an unreached node gets no task on an overlay, and one behind NAT only those on WireGuard", () => {
+  const withPlugin = (id: string, type: string, name: string) => {
+    const info = node(id);
+    const plugins = [
+      { type, name },
+      { type: "Manager", name: "skein" },
+      { type: "Encryption", name: "wireguard" },
+    ];
+    info.node.description?.engine?.plugins.push(...plugins.map((plugin) => create(PluginDescriptionSchema, plugin)));
+    return info;
+  };
+  const all = [withPlugin("new", "Condition", "Unreached"), withPlugin("home", "Nat", "192.168.1.2")];
+  const network = (name: string, options = {}) => ({
+    network: { spec: { annotations: { name }, driverConfig: { options } } },
+  });
+  const sealed = network("sealed", { encrypted: "wireguard" });
+  assert.equal(
+    run(tasks(1, { networks: [sealed, network("ingress")] }), all).explanation,
+    "no suitable node (network sealed spans hosts: no manager has reached 1 node; network ingress is not encrypted with WireGuard: 1 node behind NAT)",
+  );
+  run(tasks(2, { networks: [sealed] }), all);
+  assert.deepEqual(counts(all), [0, 2]);
+  run(tasks(2), all);
+  assert.deepEqual(counts(all), [2, 2]);
+});
+
 test("where hosts reach each other by IPv6, tasks on overlay networks go to no Docker before 25", () => {
   const engine = (id: string, engineVersion: string, ...plugins: [string, string][]) => {
     const info = node(id);
