@@ -23,6 +23,8 @@ import type {
   Transport,
 } from "./types.ts";
 
+export { openTransport, transportOn } from "./transport.ts";
+
 const DEFAULT_PORT = 7946;
 
 /** Docker's allowance for the headers of a packet. */

@@ -4,9 +4,10 @@
  */
 import { createSocket, type Socket as UdpSocket } from "node:dgram";
 import { once } from "node:events";
-import { createConnection, createServer, isIPv6, type Server, type Socket } from "node:net";
+import { createServer, isIPv6, type Server, type Socket } from "node:net";
 import { serveProof } from "../base/net/address-proof.ts";
 import { ConnectionLimiter } from "../base/net/connection-limiter.ts";
+import { dialTcp, type TcpDialer } from "../base/net/tcp-probe.ts";
 import type { Clock } from "../base/time/clock.ts";
 import { systemClock } from "../base/time/clock.ts";
 import type { GossipStream, Transport } from "./types.ts";
@@ -30,7 +31,6 @@ export async function openTransport(
   clock: Clock = systemClock,
 ): Promise<SocketTransport> {
   const server = createServer({ pauseOnConnect: true });
-  server.maxConnections = MAX_CONNECTIONS;
   server.listen({ host: address, port });
   await once(server, "listening");
   const bound = server.address();
@@ -44,12 +44,25 @@ export async function openTransport(
     udp.close();
     throw error;
   }
+  return transportOn({ udp, server, dial: dialTcp }, clock);
+}
+
+export interface TransportSockets {
+  readonly udp: UdpSocket;
+  /** It listens on the same port, with `pauseOnConnect`. */
+  readonly server: Server;
+  readonly dial: TcpDialer;
+}
+
+/** Takes ownership of the bound sockets. */
+export function transportOn(sockets: TransportSockets, clock: Clock): SocketTransport {
+  sockets.server.maxConnections = MAX_CONNECTIONS;
   try {
-    udp.setRecvBufferSize(RECEIVE_BUFFER);
+    sockets.udp.setRecvBufferSize(RECEIVE_BUFFER);
   } catch {
     // The kernel's default buffer size remains in effect.
   }
-  return new Sockets(udp, server, address, bound.port, clock);
+  return new Sockets(sockets, clock);
 }
 
 class Sockets implements SocketTransport {
@@ -57,13 +70,16 @@ class Sockets implements SocketTransport {
   readonly port: number;
   readonly #udp: UdpSocket;
   readonly #server: Server;
+  readonly #dial: TcpDialer;
   readonly #clock: Clock;
   readonly #open = new Set<Socket>();
   readonly #accepted = new ConnectionLimiter(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
   #errors = 0;
   #closed = false;
 
-  constructor(udp: UdpSocket, server: Server, address: string, port: number, clock: Clock) {
+  constructor({ udp, server, dial }: TransportSockets, clock: Clock) {
+    const { address, port } = udp.address();
+    this.#dial = dial;
     this.#udp = udp;
     this.#server = server;
     this.address = address;
@@ -93,7 +109,7 @@ class Sockets implements SocketTransport {
   async dial(address: string, port: number, timeoutMs: number): Promise<GossipStream> {
     if (this.#closed) throw new Error("gossip: transport is closed");
     const abort = new AbortController();
-    const socket = createConnection({ host: address, port, noDelay: true });
+    const socket = this.#dial(address, port);
     this.#track(socket);
     const cancel = this.#clock.after(timeoutMs, () => abort.abort(new Error("gossip: dial timed out")));
     try {

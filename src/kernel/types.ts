@@ -303,7 +303,7 @@ export interface WireguardPeer {
   readonly endpoint: { readonly address: string; readonly port: number } | undefined;
   /** The persistent keepalive interval in seconds; 0 disables it. */
   readonly keepalive: number;
-  /** The allowed IPs, as plain addresses: the peer may send from them, and packets for them are sent to it. */
+  /** The allowed IPs, as plain addresses or subnets: the peer may send from them, and packets for them are sent to it. */
   readonly addresses: readonly string[];
   /** The time of the last handshake in seconds since the epoch, or 0 if there was none. */
   readonly handshake: number;

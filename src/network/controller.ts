@@ -8,12 +8,14 @@ import { notFound } from "../base/errors.ts";
 import type { NodeRemoval } from "../base/net/removed-node.ts";
 import type { StackChange } from "../base/net/stack-names.ts";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
+import { GOSSIP_PORT, probeTcp } from "../base/net/tcp-probe.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import { hasKernelFeature } from "../kernel/feature.ts";
 import { hasUdpServer, servingTcpSockets, tcpListeners } from "../kernel/sockets/sockdiag.ts";
 import { assembleParts, ensureUserChain, type Parts } from "./wiring.ts";
 import { Core } from "./core.ts";
 import { encryptionMethods } from "./datapath/encryption.ts";
+import { hostDialer } from "./discovery/tunnel.ts";
 import { decideDenialAsPolicy } from "./host-rules/final-denial.ts";
 import { firewallsOf } from "./host-rules/firewalls.ts";
 import { explain } from "./plan/explain.ts";
@@ -122,6 +124,18 @@ class Controller implements NetworkController {
 
   wireguardObstacle(): string | undefined {
     return this.#parts.wireguard.hostObstacle();
+  }
+
+  natEndpoints() {
+    return this.#parts.wireguard.natEndpoints();
+  }
+
+  isBehindNat(address: string): boolean {
+    return this.#parts.wireguard.publicAddressOf(address) !== address;
+  }
+
+  probeGossipPort(host: string) {
+    return probeTcp(host, GOSSIP_PORT, hostDialer(this.#core));
   }
 
   async probePorts(request: PortProbeRequest): Promise<PortProbeReply> {
@@ -495,6 +509,7 @@ class Controller implements NetworkController {
     this.#parts.tables[Symbol.dispose]();
     this.#parts.ports.close();
     this.#parts.pathMtu.close();
+    this.#parts.wireguard.close();
     this.#parts.dataPaths.close();
     this.#parts.advertiser.close();
     this.#parts.datapath.close();

@@ -4,7 +4,7 @@ import { messageOf } from "../base/errors.ts";
 import type { Core } from "./core.ts";
 import { hasPools } from "./networks/networks.ts";
 import { overlayPin } from "./networks/overlays.ts";
-import { WIREGUARD_KEY } from "./plan/wireguard.ts";
+import { isHostBehindNat, WIREGUARD_KEY } from "./plan/wireguard.ts";
 import { encryptedBy } from "./plan/inputs.ts";
 import { overlayKey, type SandboxState, sandboxKey } from "./state.ts";
 
@@ -26,9 +26,9 @@ export class Restore {
       if (network.spec.driver === "overlay" && pinned.has(pin))
         core.namespaces.ensure(overlayKey(network.spec.id), pin);
     }
-    if (pinned.has(WIREGUARD_KEY) && encryptedBy(core, "wireguard").length > 0) {
-      core.namespaces.ensure(WIREGUARD_KEY, WIREGUARD_KEY);
-    }
+    const usesWireguard = () =>
+      encryptedBy(core, "wireguard").length > 0 || core.store.wireguardHosts()?.some(isHostBehindNat);
+    if (pinned.has(WIREGUARD_KEY) && usesWireguard()) core.namespaces.ensure(WIREGUARD_KEY, WIREGUARD_KEY);
     for (const sandbox of core.store.sandboxes()) this.#adopt(sandbox, pinned);
   }
 

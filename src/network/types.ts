@@ -6,6 +6,7 @@
 import type { Emitter } from "../base/async.ts";
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { PublishOptions } from "../base/net/publish-labels.ts";
+import type { TcpProbeResult } from "../base/net/tcp-probe.ts";
 import type { NodeRemoval } from "../base/net/removed-node.ts";
 import type { StackChange, StackMember } from "../base/net/stack-names.ts";
 import type { FlowBatch, FlowSample } from "../base/policy/flows.ts";
@@ -295,6 +296,12 @@ export interface NetworkController extends AsyncDisposable {
   wireguard(): { readonly publicKey: string; readonly port: number } | undefined;
   /** Why this host could not create its WireGuard device, if it could not. */
   wireguardObstacle(): string | undefined;
+  /** By public key: where the WireGuard packets of the hosts behind NAT come from. */
+  natEndpoints(): ReadonlyMap<string, { readonly address: string; readonly port: number }>;
+  /** Whether this address only identifies a host behind NAT. */
+  isBehindNat(address: string): boolean;
+  /** Probes the gossip port of the host with this advertised address, through WireGuard if gossip goes that way. */
+  probeGossipPort(host: string): Promise<TcpProbeResult>;
   /** Runs this host's part of one round of a port probe. It works outside a swarm too. */
   probePorts(request: PortProbeRequest): Promise<PortProbeReply>;
 

@@ -79,7 +79,7 @@ export function assembleParts(core: Core) {
   const policy = new PolicyEnforcer(core, cluster, names, outsideNames);
   const flows = new FlowRecorder(core, outsideNames);
   const proxies = new Proxies(core);
-  const wireguard = new WireguardTunnels(core);
+  const wireguard = new WireguardTunnels(core, () => cluster.followTunnel());
   const encryption = new NetworkEncryption(core, cluster, wireguard);
   const datapath: Datapath = new Datapath(core, cluster, names, ports, proxies);
   const sandboxes: Sandboxes = new Sandboxes(core, ports, {
@@ -106,7 +106,11 @@ export function assembleParts(core: Core) {
     },
     sandboxGone: (sandbox) => presence.sandboxGone(sandbox),
   });
-  const pathMtu = new PathMtu(core, () => cluster.hosts());
+  const pathMtu = new PathMtu(
+    core,
+    () => cluster.hosts(),
+    (host) => wireguard.publicAddressOf(host),
+  );
   const siblingDevices = new SiblingDevices(core);
   const dataPaths = new DataPaths(core, cluster);
   const overlays = new Overlays(core, networks, sandboxes, cluster);

@@ -40,6 +40,7 @@ import type {
 import type { PortProbeReply, PortProbeRequest } from "../base/net/port-probe.ts";
 import type { NodeRemoval } from "../base/net/removed-node.ts";
 import type { StackChange } from "../base/net/stack-names.ts";
+import type { TcpProbeResult } from "../base/net/tcp-probe.ts";
 import type { ContentUses } from "../base/stacks/uses.ts";
 import type { InternalSecret } from "./store/internal-secrets.ts";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
@@ -74,6 +75,10 @@ export interface Executor {
   wireguardObstacle?(): string | undefined;
   /** Runs this host's part of one round of a port probe. */
   probePorts?(request: PortProbeRequest): Promise<PortProbeReply>;
+  /** By public key: where the WireGuard packets of the nodes behind NAT come from. */
+  natEndpoints?(): ReadonlyMap<string, { readonly address: string; readonly port: number }>;
+  /** Probes the gossip port of the node with this address, through WireGuard if it is behind NAT. */
+  probeGossipPort?(host: string): Promise<TcpProbeResult>;
   /** Receives the resources that pruning must spare whenever they change. */
   setPinnedResources?(pinned: PinnedResources): void;
   /** Receives the way to report deleted volumes when a session opens, and undefined when it closes. */
@@ -82,7 +87,7 @@ export interface Executor {
   setManagers(hosts: string[]): void;
   /** Whether gossip suspects a host; undefined if gossip does not know it. */
   isSilent?(host: string): boolean | undefined;
-  /** The addresses of gossip's other members, live or failed. The one whose state changed last comes first. */
+  /** The addresses of gossip's other members, live or failed, except those behind NAT. The one whose state changed last comes first. */
   gossipHosts?(): string[];
   /** The data paths that this host finds blocked. Sent with each heartbeat. */
   blockedPaths?(): BlockedPath[];
@@ -248,6 +253,8 @@ export interface LocalNode {
   readonly clusterId: string;
   /** Advertised host, no port. */
   readonly nodeAddr: string;
+  /** Set on a node behind NAT: its address on its own network. `nodeAddr` then only identifies the node. */
+  readonly lanAddr?: string;
   /** The listen address; absent means all addresses. */
   readonly listenAddr?: string;
   readonly dataPathAddr: string;
@@ -262,6 +269,8 @@ export interface LocalNode {
   /** For `docker info`: what needs attention although the node works, such as an address that the host has lost. */
   readonly warning?: string;
   readonly unreachable?: UnreachableAddress;
+  /** No manager has reached this node since it joined, so it gets no task on an overlay network. */
+  readonly isUnreached?: boolean;
   /** `nodeAddr` was chosen at the join because NAT maps it to this host. */
   readonly isNatDetected?: boolean;
   /** On a worker with a session: the "host:port" at which it has reached its manager. */

@@ -35,9 +35,10 @@ export function serveProof(socket: Socket, other: () => void): void {
 }
 
 /** Serves proofs where gossip does not listen yet. Does nothing if the address cannot be bound. */
-export async function listenForProofs(at: HostPort): Promise<AsyncDisposable> {
+export async function listenForProofs(at: HostPort, onConnection?: () => void): Promise<AsyncDisposable> {
   const sockets = new Set<Socket>();
   const server = createServer((socket) => {
+    onConnection?.();
     sockets.add(socket.on("error", () => {}).on("close", () => sockets.delete(socket)));
     serveProof(socket, () => socket.destroy());
   });

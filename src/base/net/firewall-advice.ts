@@ -22,6 +22,8 @@ export interface PortOpening {
   readonly esp?: boolean;
   /** The IP addresses to admit. */
   readonly sources: readonly string[];
+  /** Also admits every IPv4 address, for nodes whose public addresses change. */
+  readonly isForAll?: boolean;
   /** Whether to close the ports to all others. Later openings take precedence over that denial. */
   readonly isExclusive?: boolean;
 }
@@ -126,6 +128,7 @@ export function firewallCommands(firewall: HostFirewall, opening: PortOpening): 
       .flatMap((source) => canonicalIp(source) ?? [])
       .filter((source) => source.includes(":") === isIpv6);
     const commandsFor = (source: string) => all.flatMap((traffic) => allow(traffic, source, isIpv6)).map(sudo);
+    if (opening.isForAll && !isIpv6) return commandsFor("0.0.0.0/0");
     if (sources.length < 2) return sources.flatMap(commandsFor);
     const body = commandsFor("$host").map((command) => `  ${command}`);
     return body.length > 0 ? [`for host in ${sources.join(" ")}; do`, ...body, "done"] : [];

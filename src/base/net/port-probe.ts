@@ -11,7 +11,8 @@ export const WIREGUARD_PORT = 51872;
 /** The start of each probe. It is no valid header of VXLAN, WireGuard or memberlist. */
 export const portProbeMark = Buffer.from("SKEI\0\0\0\0", "latin1");
 
-export const probeChannels = ["gossip-tcp", "gossip-udp", "vxlan", "esp", "wireguard"] as const;
+/** "wireguard-reply" is sent from WireGuard's port too, so it passes a stateful firewall if both hosts send it. */
+export const probeChannels = ["gossip-tcp", "gossip-udp", "vxlan", "esp", "wireguard", "wireguard-reply"] as const;
 export type ProbeChannel = (typeof probeChannels)[number];
 
 export interface PortProbeRequest {
@@ -38,6 +39,8 @@ export interface ProbeParty {
   readonly probe: (request: PortProbeRequest) => Promise<PortProbeReply>;
   /** The address that the managers see, which WireGuard tries too. The default is the advertised one. */
   readonly seen?: string | undefined;
+  /** Such a host needs no open port, and reaches the others only through WireGuard. */
+  readonly isBehindNat?: boolean;
 }
 
 export interface PortProbeResult<Party> {
@@ -54,7 +57,7 @@ const ROUND_MS = 400;
 const MAX_PEERS = 8;
 
 function destinations(channel: ProbeChannel, { address, dataPathAddress }: PortProbeReply, seen = address): string[] {
-  if (channel === "wireguard") return [...new Set([dataPathAddress, seen])].filter(Boolean);
+  if (channel.startsWith("wireguard")) return [...new Set([dataPathAddress, seen])].filter(Boolean);
   return [channel.startsWith("gossip") ? address : dataPathAddress].filter(Boolean);
 }
 
@@ -71,7 +74,8 @@ export async function findBlockedPorts<Party extends ProbeParty>(
   let pending = members.flatMap((from) =>
     [...members.slice(from.index + 1), ...members.slice(0, from.index)]
       .slice(0, MAX_PEERS)
-      .flatMap((to) => channelsOf(from.party, to.party).map((channel) => ({ from, to, channel }))),
+      .flatMap((to) => channelsOf(from.party, to.party).map((channel) => ({ from, to, channel })))
+      .filter(({ to, channel }) => !to.party.isBehindNat && (!from.party.isBehindNat || channel === "wireguard")),
   );
   const exchange = async ({ party, index }: (typeof members)[number], links: typeof pending) => {
     const sends = links.flatMap(({ from, to, channel }) => {

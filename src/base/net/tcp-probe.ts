@@ -20,13 +20,17 @@ const DIAGNOSIS_TIMEOUT_MS = 4_000;
  */
 export type TcpProbeResult = "refused" | "accepted" | "nothing";
 
-export function probeTcp(host: string, port = GOSSIP_PORT): Promise<TcpProbeResult> {
-  return probeSocket(() => connect({ host, port }), TIMEOUT_MS);
+export type TcpDialer = (host: string, port: number) => Socket;
+
+export const dialTcp: TcpDialer = (host, port) => connect({ host, port, noDelay: true });
+
+export function probeTcp(host: string, port = GOSSIP_PORT, dial = dialTcp): Promise<TcpProbeResult> {
+  return probeSocket(() => dial(host, port), TIMEOUT_MS);
 }
 
 /** Like `probeTcp` with a longer timeout, for diagnosis, where a wrong result is worse than a late one. */
-export const probePort = (host: string, port: number): Promise<TcpProbeResult> =>
-  probeSocket(() => connect({ host, port }), DIAGNOSIS_TIMEOUT_MS);
+export const probePort = (host: string, port: number, dial = dialTcp): Promise<TcpProbeResult> =>
+  probeSocket(() => dial(host, port), DIAGNOSIS_TIMEOUT_MS);
 
 /** Probes with the socket that `dial` opens, and closes it. Stalls of this process do not count towards the timeout. */
 export function probeSocket(dial: () => Socket, timeoutMs: number): Promise<TcpProbeResult> {

@@ -5,7 +5,7 @@ import { count } from "../../base/text.ts";
 import { ago } from "../../base/time/duration.ts";
 import type { NamedGossip, PortView, ServiceView, ShownNetwork, StatusView } from "../../diagnostics/inspect/types.ts";
 import { serviceCountsText } from "../../diagnostics/rows/degraded.ts";
-import type { NetworkInfo, RefusedTunnels } from "../../network/inspect/types.ts";
+import type { NatPath, NetworkInfo, RefusedTunnels } from "../../network/inspect/types.ts";
 import { findingsText } from "../findings-text.ts";
 import { slotsText } from "./slots.ts";
 import { fields, indent, section, table } from "./table.ts";
@@ -106,7 +106,14 @@ function encryptionText({ mode, blocked, refused }: NonNullable<NetworkInfo["enc
 const keysText = (keys: NetworkInfo["hosts"][number]["keys"]) =>
   keys ? `out ${keys.sends || "none"}, in ${keys.receives || "none yet"}` : "";
 
+function natPathText(path: NatPath | undefined): string {
+  if (path?.isLost) return "none replies";
+  if (path?.relay) return `through the manager ${path.relay}`;
+  return path?.endpoint ? `direct, to ${path.endpoint}` : "direct";
+}
+
 export function networkText(network: NetworkInfo, now: number): string {
+  const hasNat = network.hosts.some(({ natPath }) => natPath);
   const subnets = network.subnets.map(
     ({ subnet, gateway, vni }) =>
       `${subnet}${gateway && ` gateway ${gateway}`}${vni === undefined ? "" : ` VNI ${vni}`}`,
@@ -141,6 +148,7 @@ export function networkText(network: NetworkInfo, now: number): string {
         "PATH MTU",
         "ENGINE",
         ...(network.encryption ? ["KEYS"] : []),
+        ...(hasNat ? ["PATH"] : []),
       ],
       network.hosts.map((host) => [
         host.address,
@@ -155,6 +163,7 @@ export function networkText(network: NetworkInfo, now: number): string {
             : `${host.pathMtu} of ${host.expectedMtu}`,
         host.skein ? "skein" : "docker",
         ...(network.encryption ? [keysText(host.keys)] : []),
+        ...(hasNat ? [host.self ? "" : natPathText(host.natPath)] : []),
       ]),
     ),
     section(

@@ -117,6 +117,10 @@ function firewallsIfKnown({ network, log }: EngineContext): NodeFacts["firewalls
 }
 
 function natNote(local: LocalNode | undefined): HostProblem[] {
+  if (local?.lanAddr) {
+    const what = "behind NAT or a firewall, so the other nodes reach it only through WireGuard";
+    return [problem("behind-nat", { what })];
+  }
   const what = `it advertises ${local?.nodeAddr}, which NAT maps to it, because its own address was unreachable at the join`;
   return local?.isNatDetected ? [problem("address-translated", { what })] : [];
 }

@@ -45,15 +45,16 @@ function membershipProblems({ error, state, warning }: LocalNode): HostProblem[]
   ];
 }
 
-function addressProblems({ nodeAddr, unreachable }: LocalNode): HostProblem[] {
+function addressProblems({ nodeAddr, unreachable, isUnreached }: LocalNode): HostProblem[] {
   if (!unreachable) return [];
   const { seen, reachesSeen } = unreachable;
-  const fault = `a manager cannot reach this node at its advertised address ${nodeAddr}`;
+  const effect = isUnreached ? "this node gets no task on an overlay network, because " : "";
+  const fault = `${effect}a manager cannot reach this node at its advertised address ${nodeAddr}`;
   return [
     reachesSeen
       ? problem("address-wrong", { what: `${fault}, but does at ${seen}`, seen })
       : problem("address-unreachable", {
-          what: `${fault}, nor at ${seen}, from which its connections come (TCP port 7946 was tried)`,
+          what: `${fault}${seen === nodeAddr ? "" : `, nor at ${seen}, from which its connections come`} (TCP port 7946 was tried)`,
         }),
   ];
 }

@@ -38,7 +38,7 @@ export const trackedKinds = {
   "address-unreachable": kind(
     "nodes",
     "bad",
-    `If the advertised address is right, route it and allow the swarm's ports. Otherwise ${REJOIN} with an \`--advertise-addr\` that all nodes reach. Behind NAT, that takes a one-to-one mapping or a VPN.`,
+    `If the advertised address is right, route it and allow the swarm's ports. Otherwise ${REJOIN} with an \`--advertise-addr\` that all nodes reach. Behind NAT, that takes a one-to-one mapping or a VPN, or else join it as a worker to a swarm that encrypts with WireGuard.`,
   ),
   "node-down": kind("nodes", "bad", ABSENT_NODE),
   "node-inactive": kind(
@@ -340,6 +340,11 @@ export const doctorKinds = {
     "For production, install a supported version on the host; Skein uses one in `PATH` that is newer than its own.",
   ),
   "address-translated": kind("host", "info", "To use another address, join again with `--advertise-addr`."),
+  "behind-nat": kind(
+    "host",
+    "info",
+    "Such a node cannot become a manager. If it has a public address, open the swarm's ports to it, and have it leave and join again.",
+  ),
   "address-unknown": kind(
     "gossip",
     "bad",

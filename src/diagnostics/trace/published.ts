@@ -4,6 +4,7 @@ import { PortConfig_Protocol, PortConfig_PublishMode } from "#proto/docker/swarm
 import { contains, parseCidr, parseIp } from "../../base/net/address.ts";
 import { HOST_PLACE, type PlannedWay } from "../../network/trace/protocol.ts";
 import { nameOf } from "../../swarm/status/names.ts";
+import { lanAddressOf } from "../../swarm/status/nat.ts";
 import { type TraceNode, whyFailed } from "./agents.ts";
 import { portLabel, type TraceDestination } from "./destination.ts";
 import { isRunning, noTask, serviceNamed } from "./directory.ts";
@@ -18,7 +19,8 @@ const portsOf = (service: Service, protocol: string) =>
   (service.endpoint?.ports ?? []).filter((port) => PortConfig_Protocol[port.protocol].toLowerCase() === protocol);
 
 async function addressOf({ swarm, signal }: TraceScope, node: TraceNode): Promise<string> {
-  const known = swarm?.node(node.id)?.status?.addr;
+  const member = swarm?.node(node.id);
+  const known = member && (lanAddressOf(member) ?? member.status?.addr);
   if (known && known !== "0.0.0.0") return known;
   const { host } = (await node.agent?.ports({ name: "", port: 0, protocol: "icmp" }, signal)) ?? {};
   return host?.dataPath || host?.addresses[0] || "127.0.0.1";

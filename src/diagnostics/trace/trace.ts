@@ -10,6 +10,7 @@ import type { EngineContext } from "../../engine/context.ts";
 import { HOST_PLACE, type PlannedWay, type SourcePlan } from "../../network/trace/protocol.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import { checkPolicy, type ResolvedTarget, resolverFor } from "../../swarm/policy/check.ts";
+import { isBehindNat } from "../../swarm/status/nat.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { localAgent, serveStep, type TraceNode, TraceNodes, whyFailed } from "./agents.ts";
 import { parseTraceDestination, portLabel, type TraceDestination } from "./destination.ts";
@@ -83,6 +84,9 @@ export async function createTracer(ctx: EngineContext): Promise<Tracer> {
 
 const ended = ({ steps, verdict }: DeadEnd): Outcome => ({ steps, ways: [], notes: [], verdict });
 
+/** Only its own LAN reaches the published ports of such a node. */
+const isNatEntry = ({ swarm }: Scope, { id }: TraceNode): boolean => isBehindNat(swarm?.node(id) ?? {});
+
 /** Traces from each source, and reports the worst result. */
 async function traceAll(scope: Scope, from: string, to: TraceDestination): Promise<Outcome & { from: string }> {
   const sources = await findSources(scope, from);
@@ -92,6 +96,10 @@ async function traceAll(scope: Scope, from: string, to: TraceDestination): Promi
   if (sources.length === 0)
     return { from, ...(await (entry ? traceEntries(scope, to.host, entry) : traceFromOutside(scope, undefined, to))) };
 
+  if (entry && isNatEntry(scope, entry.node) && sources.some(({ node }) => node !== entry.node)) {
+    const problem = `${entry.node.name} is behind NAT, so other nodes do not connect to its own addresses`;
+    return { from, ...ended({ steps: [], verdict: notProbed(problem, "trace from outside, or to one of its tasks") }) };
+  }
   const able = sources.filter(({ node }) => node.agent);
   const chosen = able.length > 0 ? able.slice(0, MAX_SOURCES) : sources.slice(0, 1);
   const all = await Promise.all(
@@ -143,7 +151,8 @@ async function traceEntries(
 /** Another node plays the client, so that the probe comes in through the entry node's interface and firewall. */
 async function traceFromOutside(scope: Scope, entry: TraceNode | undefined, to: TraceDestination): Promise<Outcome> {
   const { self } = scope.nodes;
-  const node = entry === self ? (scope.nodes.others()[0] ?? self) : self;
+  const client = entry === self ? (scope.nodes.others()[0] ?? self) : self;
+  const node = entry && isNatEntry(scope, entry) ? entry : client;
   const outcome = await traceFrom(scope, { node, name: node.name, place: HOST_PLACE }, to);
   const note =
     node === entry

@@ -9,6 +9,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { DriverName } from "../../network/types.ts";
 import { diskPressurePlugin } from "../../swarm/status/conditions.ts";
+import { GOSSIP_PLUGIN_TYPE, NAT_PLUGIN_TYPE } from "../../swarm/status/nat.ts";
 import { FEATURE_PLUGIN_TYPE } from "../../swarm/specs/features.ts";
 import { tunnelPlugins } from "../../swarm/manager/deciding/overlay/overlay-support.ts";
 import { wireguardPlugin } from "../../swarm/manager/deciding/overlay/wireguard.ts";
@@ -29,6 +30,10 @@ export interface HostFacts {
   readonly dataPathAddress?: string;
   /** This host's WireGuard key and endpoint. */
   readonly wireguard?: Parameters<typeof wireguardPlugin>[0] | undefined;
+  /** See `swarm/status/nat.ts`. */
+  readonly lanAddress?: string | undefined;
+  /** The advertised address, if it differs from the data path address. */
+  readonly gossipAddress?: string | undefined;
   readonly hasDiskPressure?: boolean;
   /** See `swarm/specs/features.ts`. */
   readonly features?: readonly string[];
@@ -68,9 +73,11 @@ export function describeHost(facts: HostFacts): NodeDescription {
         // Lets the managers avoid placing tasks whose encryption this node does not support.
         ...named("Encryption", facts.encryption),
         ...named(FEATURE_PLUGIN_TYPE, facts.features ?? []),
+        ...named(GOSSIP_PLUGIN_TYPE, facts.gossipAddress ? [facts.gossipAddress] : []),
         ...named("Log", logDrivers),
         // Lets the managers know that this node can be promoted, which a Docker node cannot.
         ...named("Manager", ["skein"]),
+        ...named(NAT_PLUGIN_TYPE, facts.lanAddress ? [facts.lanAddress] : []),
         ...named("Network", facts.networkDrivers),
         schemaPlugin,
         // Lets the managers determine which Docker nodes would be unable to reach their peers.

@@ -12,10 +12,11 @@ import type { NodeRemoval } from "../../base/net/removed-node.ts";
 import type { StackChange } from "../../base/net/stack-names.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import type { GossipKey } from "../../gossip/types.ts";
-import type { ClusterNetworking } from "../../network/types.ts";
+import type { ClusterNetworking, WireguardHost } from "../../network/types.ts";
 import type { TaskCheck } from "../../swarm/calls/check-calls.ts";
 import { announcedFeatures } from "../../swarm/specs/features.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/specs/templates.ts";
+import { worksBehindNat } from "../../swarm/status/nat.ts";
 import {
   type Dependencies,
   type Executor,
@@ -105,7 +106,8 @@ export class HostExecutor implements Executor {
 
   async describe(): Promise<NodeDescription> {
     const { engine, hostname, labels, genericResources } = this.#options;
-    const address = this.#options.place()?.dataPathAddress ?? "";
+    const place = this.#options.place();
+    const address = place?.dataPathAddress ?? "";
     const wireguard = address === "" ? undefined : engine.network.wireguard();
     const description = describeHost({
       hostname: hostname(),
@@ -116,6 +118,8 @@ export class HostExecutor implements Executor {
       volumePlugins: engine.plugins.volumeDrivers(),
       encryption: engine.network.encryption(address),
       dataPathAddress: address,
+      lanAddress: place?.isBehindNat ? place.bindAddress : undefined,
+      gossipAddress: place?.advertiseAddress === address ? undefined : place?.advertiseAddress,
       hasDiskPressure: engine.diskPressure.problem !== undefined,
       features: [
         ...(await deviceFeatures(engine.defaults)),
@@ -142,7 +146,11 @@ export class HostExecutor implements Executor {
     this.#isManager = node.managerStatus !== undefined;
     return this.#mutex.run(async () => {
       await this.#joinCluster(node.id, node.VXLANUDPPort || 4789);
-      await this.#options.networks.configure(node);
+      // The managers give every node an address on the ingress network, whether or not it can use it.
+      const attachments = node.attachments.filter(
+        ({ network }) => !this.#cluster?.isBehindNat || worksBehindNat(network),
+      );
+      await this.#options.networks.configure({ ...node, attachments });
     });
   }
 
@@ -154,8 +162,15 @@ export class HostExecutor implements Executor {
   }
 
   setWireguardHosts(update: WireguardHosts | undefined): Promise<void> {
-    const hosts = update?.hosts.map(({ publicKey, port, address, seen }) => ({ publicKey, port, address, seen }));
-    return this.#options.engine.network.setWireguardHosts(hosts);
+    return this.#options.engine.network.setWireguardHosts(update?.hosts.map(wireguardHostOf));
+  }
+
+  natEndpoints() {
+    return this.#options.engine.network.natEndpoints();
+  }
+
+  probeGossipPort(host: string) {
+    return this.#options.engine.network.probeGossipPort(host);
   }
 
   setRemovedNodes(removals: readonly NodeRemoval[]): void {
@@ -198,8 +213,11 @@ export class HostExecutor implements Executor {
   }
 
   gossipHosts(): string[] {
-    const members = this.#options.engine.network.view.gossip()?.members ?? [];
-    const others = members.filter(({ self, state }) => !self && state !== "left");
+    const { network } = this.#options.engine;
+    const members = network.view.gossip()?.members ?? [];
+    const others = members.filter(
+      ({ self, state, address }) => !self && state !== "left" && !network.isBehindNat(address),
+    );
     return [...new Set(others.sort((a, b) => a.sinceMs - b.sinceMs).map(({ address }) => address))];
   }
 
@@ -245,6 +263,8 @@ export class HostExecutor implements Executor {
         await this.#options.engine.network.stopCluster();
       }
       this.setRemovedNodes([]);
+      // A daemon that has had no session yet still probes the stored hosts behind NAT.
+      await this.setWireguardHosts(undefined);
       await this.#options.engine.containers.leaveSwarm();
       // Keep the exemptions unless the swarm ends with this node, because its pinned services wait for it to rejoin.
       if (wasLastManager) this.#options.engine.pruneExemptions.set({ volumes: [], images: [] });
@@ -326,6 +346,19 @@ export class HostExecutor implements Executor {
       throw error instanceof TaskRejected ? error : new TaskRejected(messageOf(error), { cause: error });
     }
   }
+}
+
+function wireguardHostOf(host: WireguardHosts["hosts"][number]): WireguardHost {
+  const { publicKey, port, address, seen, lanAddress, seenPort, gossipAddress, isManager } = host;
+  return {
+    publicKey,
+    port,
+    address,
+    seen,
+    ...(lanAddress !== "" && { lanAddress, seenPort }),
+    ...(gossipAddress !== "" && { gossipAddress }),
+    ...(isManager && { isManager }),
+  };
 }
 
 const sameCluster = (a: ClusterNetworking, b: ClusterNetworking): boolean =>

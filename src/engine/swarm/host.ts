@@ -51,13 +51,14 @@ export function placeOf(
   interfaces: readonly HostInterface[],
 ): Omit<ClusterNetworking, "dataPathPort"> | undefined {
   if (local.nodeAddr === "") return undefined;
-  const own = [local.nodeAddr, local.listenAddr].find((address) =>
+  const own = [local.lanAddr ?? local.nodeAddr, local.listenAddr].find((address) =>
     interfaces.some(({ addresses }) => address !== undefined && addresses.includes(address)),
   );
   return {
-    bindAddress: own ?? systemAddress(interfaces),
+    bindAddress: own ?? local.lanAddr ?? systemAddress(interfaces),
     advertiseAddress: local.nodeAddr,
     dataPathAddress: local.dataPathAddr || local.nodeAddr,
+    ...(local.lanAddr !== undefined && { isBehindNat: true }),
   };
 }
 

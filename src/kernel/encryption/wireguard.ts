@@ -54,8 +54,11 @@ function parsePeer([, value]: readonly [number, Buffer]): WireguardPeer[] {
       endpoint: parseEndpoint(attrs.get(ofPeer.endpoint)),
       keepalive: u16Of(attrs, ofPeer.keepalive) ?? 0,
       addresses: attributeList(attrs.get(ofPeer.addresses) ?? none).flatMap(([, allowedIp]) => {
-        const address = attributes(allowedIp).get(ofAddress.address);
-        return address ? [fromBytes(address)] : [];
+        const parts = attributes(allowedIp);
+        const address = parts.get(ofAddress.address);
+        const prefix = parts.get(ofAddress.prefix)?.readUInt8();
+        if (!address) return [];
+        return prefix === address.length * 8 ? fromBytes(address) : `${fromBytes(address)}/${prefix}`;
       }),
       handshake: number(ofPeer.handshake),
       received: number(ofPeer.rx),
@@ -122,13 +125,14 @@ class Socket implements Wireguard {
       message.attr(ofPeer.publicKey, Buffer.from(publicKey, "base64")).u32(ofPeer.flags, REPLACE_ADDRESSES);
       if (endpoint) message.attr(ofPeer.endpoint, sockaddr(endpoint.address, endpoint.port));
       message.u16(ofPeer.keepalive, keepalive).nest(ofPeer.addresses, (list) => {
-        for (const address of addresses) {
+        for (const cidr of addresses) {
+          const [address = "", prefix] = cidr.split("/");
           const bytes = toBytes(address);
           list.nest(0, (allowedIp) =>
             allowedIp
               .attr(ofAddress.family, u16(bytes.length === 4 ? libc.AF_INET : libc.AF_INET6))
               .attr(ofAddress.address, bytes)
-              .u8(ofAddress.prefix, bytes.length * 8),
+              .u8(ofAddress.prefix, Number(prefix ?? bytes.length * 8)),
           );
         }
       });

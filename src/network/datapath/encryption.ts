@@ -18,7 +18,7 @@ import { encryptedBy } from "../plan/inputs.ts";
 import type { NetworkState } from "../state.ts";
 import type { ClusterNetworking, NetworkSpec } from "../types.ts";
 import { dropped, hostKeysOf, statOf } from "./encryption-stats.ts";
-import type { EncryptionInfo, HostKeys } from "../inspect/types.ts";
+import type { EncryptionInfo, HostKeys, NatPath } from "../inspect/types.ts";
 import type { WireguardTunnels } from "./wireguard.ts";
 
 export class NetworkEncryption {
@@ -120,6 +120,11 @@ export class NetworkEncryption {
     const states = this.#core.namespaces.host.ipsec.read(true)?.states ?? new Map();
     const own = this.#core.cluster?.dataPathAddress ?? "";
     return (host) => hostKeysOf(own, host, this.#keys, states);
+  }
+
+  /** See `WireguardTunnels.natPaths`. */
+  natPaths(): (host: string) => NatPath | undefined {
+    return this.#wireguard.natPaths();
   }
 
   /** Throws, with the reason, if this host cannot join the network. */

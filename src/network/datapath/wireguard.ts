@@ -4,19 +4,23 @@
  */
 import { generateKeyPairSync } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
-import { errnoOf } from "../../base/errors.ts";
+import { errnoOf, messageOf } from "../../base/errors.ts";
+import { formatHostPort } from "../../base/net/host-port.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import { bindHostPort } from "../../kernel/sockets/socket.ts";
 import type { WireguardDevice, WireguardPeer } from "../../kernel/types.ts";
 import { openWireguard } from "../../kernel/encryption/wireguard.ts";
 import type { Core } from "../core.ts";
+import { DIRECT_PATH, isPathLost, tunnelledHosts } from "../plan/nat.ts";
 import {
   DEVICE_NAME,
   type HostEndpoint,
   hasRecentHandshake,
   insideAddress,
+  isHostBehindNat,
   nextEndpoint,
   sameEndpoint,
+  type TunnelledAddresses,
   WIREGUARD_KEY,
   WIREGUARD_PORT,
   type WireguardInputs,
@@ -26,7 +30,10 @@ import {
 import { encryptedBy } from "../plan/inputs.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
 import type { WireguardHost } from "../types.ts";
-import type { HostKeys } from "../inspect/types.ts";
+import type { HostKeys, NatPath } from "../inspect/types.ts";
+import { NatPaths } from "./nat-paths.ts";
+
+const PROBE_INTERVAL_MS = 1_000;
 
 export class WireguardTunnels {
   readonly #core: Core;
@@ -39,14 +46,22 @@ export class WireguardTunnels {
    * The inputs for plans. They are cached until the hosts or endpoints change, because every network plan reads them.
    */
   #world: WireguardInputs | undefined;
+  readonly #natPaths = new NatPaths();
+  readonly #onTunnel: () => void;
+  #cancelRound: (() => void) | undefined;
 
-  constructor(core: Core) {
+  /** `onTunnel` is called when gossip may have to start or stop listening in the WireGuard namespace. */
+  constructor(core: Core, onTunnel: () => void) {
     this.#core = core;
+    this.#onTunnel = onTunnel;
   }
 
   /** Loads the stored hosts, so that no peer is cut off before a manager responds. */
   restore(): void {
-    this.#hosts = this.#core.store.wireguardHosts();
+    const stored = this.#core.store.wireguardHosts();
+    for (const { publicKey, relay } of stored ?? []) if (relay) this.#natPaths.restore(publicKey, relay);
+    this.#hosts = stored?.map(({ relay: _, ...host }) => host);
+    this.#scheduleRound();
   }
 
   /** This host's public key and port, or undefined if the kernel lacks WireGuard. */
@@ -95,13 +110,80 @@ export class WireguardTunnels {
     if (isDeepStrictEqual(hosts, this.#hosts)) return;
     this.#hosts = hosts;
     this.#world = undefined;
-    this.#core.store.saveWireguardHosts(hosts);
-    const there = this.#core.namespaces.find(WIREGUARD_KEY);
-    if (there) await this.#core.settle([WIREGUARD_KEY, ...this.#networks().map(({ spec }) => overlayKey(spec.id))]);
+    if (!this.#hasNat()) this.#natPaths.clear();
+    this.#scheduleRound();
+    this.#save();
+    if (this.#hasNat() || this.#core.namespaces.find(WIREGUARD_KEY)) await this.#settle();
+    this.#onTunnel();
+  }
+
+  #save(): void {
+    this.#core.store.saveWireguardHosts(
+      this.#hosts?.map((host) => ({ ...host, relay: this.#relayTo(host) || undefined })),
+    );
+  }
+
+  async #settle(): Promise<void> {
+    await this.#core.settle([WIREGUARD_KEY, ...this.#networks().map(({ spec }) => overlayKey(spec.id))]);
+  }
+
+  #hasNat(): boolean {
+    return this.#hosts?.some(isHostBehindNat) ?? false;
+  }
+
+  #self(): WireguardHost | undefined {
+    return this.#hosts?.find(({ publicKey }) => publicKey === this.#ownKey().public);
+  }
+
+  #relayTo({ publicKey }: WireguardHost): string {
+    return this.#natPaths.choiceFor(publicKey)?.relay ?? DIRECT_PATH;
+  }
+
+  /** Rounds run only while the swarm has a host behind NAT. */
+  #scheduleRound(): void {
+    if (!this.#hasNat()) return;
+    this.#cancelRound ??= this.#core.clock.after(PROBE_INTERVAL_MS, () => {
+      this.#cancelRound = undefined;
+      this.#scheduleRound();
+      this.#round().catch((error) =>
+        this.#core.log.warn("failed to choose the paths to hosts behind NAT; retrying", { error: messageOf(error) }),
+      );
+    });
+  }
+
+  async #round(): Promise<void> {
+    const open = this.#core.namespaces.find(WIREGUARD_KEY);
+    const planned = open?.plans.applied?.wireguard?.peers;
+    const self = planned && this.#self();
+    if (!open?.ns || !self || !this.#hosts) return;
+    this.#onTunnel();
+    const { moved, endpoints } = this.#natPaths.round(open.ns, self, this.#hosts);
+    const tried = [...endpoints].flatMap(([publicKey, endpoint]) => {
+      const peer = planned.get(publicKey);
+      return peer ? { ...peer, endpoint } : [];
+    });
+    if (tried.length > 0) {
+      using wireguard = openWireguard(open.ns);
+      wireguard.setPeers(DEVICE_NAME, tried);
+    }
+    if (moved.length === 0) return;
+    const pathTo = this.natPaths();
+    for (const { address } of moved)
+      this.#core.log.info("the path to a host changed", { host: address, ...pathTo(address) });
+    this.#world = undefined;
+    await this.#settle();
+    this.#save();
+  }
+
+  close(): void {
+    this.#cancelRound?.();
+    this.#natPaths.clear();
+    this.#cancelRound = () => {};
   }
 
   world(): WireguardInputs | undefined {
-    if (this.#networks().length === 0 || missingFeature("wireguard") !== undefined) return undefined;
+    const isNeeded = this.#networks().length > 0 || this.#hasNat();
+    if (!isNeeded || missingFeature("wireguard") !== undefined) return undefined;
     if (!this.#world) {
       const hosts = this.#hosts ?? [];
       const key = this.#ownKey();
@@ -110,16 +192,31 @@ export class WireguardTunnels {
         hosts,
         endpoints: this.#endpoints,
         translated: this.#isTranslated(hosts, key),
-        inside: new Map(hosts.map(({ address, publicKey }) => [address, insideAddress(publicKey)])),
+        inside: new Map(hosts.map((host) => [host.address, insideAddress(host.publicKey, this.#relayTo(host))])),
+        tunnelled: this.#tunnelledAddresses(tunnelledHosts(hosts, this.#self())),
       };
     }
     return this.#world;
+  }
+
+  #tunnelledAddresses(hosts: readonly WireguardHost[]): TunnelledAddresses | undefined {
+    if (hosts.length === 0) return undefined;
+    const gossipAddressOf = ({ gossipAddress, address }: WireguardHost) => gossipAddress ?? address;
+    // The managers give a data path address to one host only, so that claim wins over another host's gossip address.
+    const ranked = hosts.toSorted((a, b) => Number(!a.gossipAddress) - Number(!b.gossipAddress));
+    return {
+      inside: new Map(
+        ranked.map((host) => [gossipAddressOf(host), insideAddress(host.publicKey, this.#relayTo(host))]),
+      ),
+      outside: new Map(hosts.map((host) => [insideAddress(host.publicKey), gossipAddressOf(host)])),
+    };
   }
 
   /** Whether this host is behind NAT: the others know it by an address that is not local. */
   #isTranslated(hosts: readonly WireguardHost[], key: WireguardKey): boolean {
     const self = hosts.find(({ publicKey }) => publicKey === key.public);
     if (!self) return false;
+    if (isHostBehindNat(self)) return true;
     const own = new Set(this.#core.namespaces.host.rtnl.addrs().map(({ address }) => address));
     return wireguardEndpoints(self).some(({ address }) => !own.has(address));
   }
@@ -129,7 +226,8 @@ export class WireguardTunnels {
     const device = this.#device();
     if (!device || !this.#hosts) return;
     const now = Date.now();
-    const hosts = new Map(this.#hosts.map((host) => [host.publicKey, host]));
+    const roaming = new Set(tunnelledHosts(this.#hosts, this.#self()));
+    const hosts = new Map(this.#hosts.filter((host) => !roaming.has(host)).map((host) => [host.publicKey, host]));
     const endpoints = new Map<string, HostEndpoint>();
     let moved = false;
     for (const peer of device.peers) {
@@ -145,6 +243,37 @@ export class WireguardTunnels {
     if (moved) await this.#core.settle([WIREGUARD_KEY]);
   }
 
+  /** By public key: where the packets of the hosts behind NAT come from. */
+  natEndpoints(): Map<string, HostEndpoint> {
+    const keys = new Set(this.#hosts?.filter(isHostBehindNat).map(({ publicKey }) => publicKey));
+    const peers = this.#device()?.peers.filter(({ publicKey }) => keys.has(publicKey)) ?? [];
+    return new Map(peers.flatMap(({ publicKey, endpoint }) => (endpoint ? [[publicKey, endpoint] as const] : [])));
+  }
+
+  /** Returns the address at which the internet reaches a host, or else its router; "" if that is unknown. */
+  publicAddressOf(dataPathAddress: string): string {
+    const host = this.#hosts?.find(({ address }) => address === dataPathAddress);
+    return host && isHostBehindNat(host) ? host.seen : dataPathAddress;
+  }
+
+  /** Returns a lookup of the path to a host, by its data path address. It finds none unless an end is behind NAT. */
+  natPaths(): (address: string) => NatPath | undefined {
+    const hosts = this.#hosts ?? [];
+    if (!this.#hasNat()) return () => undefined;
+    const endpoints = new Map(this.#device()?.peers.map(({ publicKey, endpoint }) => [publicKey, endpoint]));
+    return (address) => {
+      const host = hosts.find((candidate) => candidate.address === address);
+      const choice = host && this.#natPaths.choiceFor(host.publicKey);
+      if (!choice) return undefined;
+      const endpoint = endpoints.get(choice.relay || host.publicKey);
+      return {
+        relay: hosts.find(({ publicKey }) => publicKey === choice.relay)?.address ?? "",
+        endpoint: endpoint ? formatHostPort({ host: endpoint.address, port: endpoint.port }) : "",
+        isLost: isPathLost(choice),
+      };
+    };
+  }
+
   /**
    * Returns a lookup of the keys between this host and another. The keys are public and long, so they are abbreviated.
    */
@@ -152,7 +281,8 @@ export class WireguardTunnels {
     const peers = new Map(this.#device()?.peers.map((peer) => [peer.publicKey, peer]));
     const short = (key: string | undefined) => key?.slice(0, 8) ?? "";
     return (address) => {
-      const key = this.#hosts?.find((host) => host.address === address)?.publicKey;
+      const host = this.#hosts?.find((candidate) => candidate.address === address);
+      const key = host && (this.#relayTo(host) || host.publicKey);
       const peer = key === undefined ? undefined : peers.get(key);
       return {
         sends: short(peer?.publicKey),

@@ -8,7 +8,7 @@ import { memoizeLast } from "../../base/collections/memo.ts";
 import { messageOf } from "../../base/errors.ts";
 import { plainIp } from "../../base/net/address.ts";
 import type { NodeRemoval } from "../../base/net/removed-node.ts";
-import { probeTcp } from "../../base/net/tcp-probe.ts";
+import { GOSSIP_PORT, probeTcp } from "../../base/net/tcp-probe.ts";
 import { createGossip } from "../../gossip/gossip.ts";
 import { type KeyId, keyIds } from "../../gossip/keys.ts";
 import type { Gossip, GossipKey, NodeEvent, TableEvent } from "../../gossip/types.ts";
@@ -20,7 +20,7 @@ import { isClosed, trustsEntryNodes, workloadOf } from "../policy/members.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
 import type { ClusterNetworking } from "../types.ts";
 import { ChangeBatches, type OnChange } from "./change-batches.ts";
-import { HostProbes, probeHost } from "./host-probes.ts";
+import { HostProbes } from "./host-probes.ts";
 import { EntryNodes } from "./ingress-nodes.ts";
 import { LastResort } from "./last-resort.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
@@ -33,6 +33,7 @@ import { StaleRecords } from "./stale-records.ts";
 import { SupersededTasks } from "./superseded.ts";
 import { SuspectedHosts } from "./suspected-hosts.ts";
 import { type Changed, NetworkTables, type RemoteEndpointRecord } from "./tables.ts";
+import { hostDialer, probeAdvertised, TunnelTransport } from "./tunnel.ts";
 
 const withIngressVeth = memoizeLast((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
 
@@ -59,6 +60,7 @@ export class GossipCluster {
   /** The records that this node announces. */
   readonly own: OwnRecords;
   #gossip: Gossip | undefined;
+  #transport: TunnelTransport | undefined;
   #keys: GossipKey[] = [];
   #managers: string[] = [];
   /**
@@ -91,12 +93,12 @@ export class GossipCluster {
     });
     this.#lastResort = new LastResort({
       clock,
-      probe: (address) => probeHost(address, clock),
+      probe: (address) => probeAdvertised(core, address),
       changed: (networkId) => this.#mark(networkId, "endpoints"),
     });
     this.#suspects = new SuspectedHosts({
       clock,
-      probe: async (address) => (await probeTcp(address)) !== "nothing",
+      probe: async (address) => (await probeTcp(address, GOSSIP_PORT, hostDialer(core))) !== "nothing",
       changed: (name) => {
         for (const [networkId, tables] of this.#tables) if (tables.owns(name)) this.#mark(networkId, "endpoints");
       },
@@ -107,7 +109,7 @@ export class GossipCluster {
       gossip,
       tables: this.#tables,
       entryNodes: this.#entryNodes,
-      probes: new HostProbes(clock),
+      probes: new HostProbes(clock, (address) => probeAdvertised(core, address)),
       changed: (networkId, key, changed) => this.#changed(networkId, key, changed),
       closed: () => {
         for (const { spec } of core.networks.values()) if (spec.ingress) this.#mark(spec.id, "peers", "endpoints");
@@ -230,7 +232,9 @@ export class GossipCluster {
     const core = this.#core;
     const { cluster } = core;
     if (this.#gossip || !cluster || this.#keys.length === 0) return;
+    const transport = await TunnelTransport.open(core, cluster);
     const gossip = await createGossip({
+      transport,
       bindAddress: cluster.bindAddress,
       advertiseAddress: cluster.advertiseAddress,
       mtu: core.options.controlPlaneMtu,
@@ -238,13 +242,23 @@ export class GossipCluster {
       nodeId: this.#removed.ownId,
       log: core.log,
       clock: core.clock,
+    }).catch(async (error) => {
+      await transport[Symbol.asyncDispose]();
+      throw error;
     });
     this.#gossip = gossip;
+    this.#transport = transport;
+    this.followTunnel();
     gossip.onTable((event) => this.#onTableEvent(event));
     gossip.onNode((event) => this.#onNodeEvent(event));
     this.#bootstrap();
     for (const { spec } of core.networks.values()) if (spec.driver === "overlay") this.join(spec.id);
     this.#stale.begin();
+  }
+
+  /** Call when the hosts that are reached through WireGuard may have changed. */
+  followTunnel(): void {
+    void this.#transport?.follow();
   }
 
   async stop(): Promise<void> {

@@ -5,7 +5,7 @@ import { plainIp, isLoopback } from "../../base/net/address.ts";
 import { hostOfAddress } from "../../base/net/host-port.ts";
 import { domainLabels, HTTPS_PROXY, isProxyNetwork } from "../../base/net/https-labels.ts";
 import { lacksRoute } from "../../base/net/route-probe.ts";
-import { GOSSIP_PORT, probePort } from "../../base/net/tcp-probe.ts";
+import { dialTcp, GOSSIP_PORT, probePort } from "../../base/net/tcp-probe.ts";
 import type { Gossip } from "../../gossip/types.ts";
 import { boundSockets } from "../../kernel/sockets/sockdiag.ts";
 import type { SandboxDns } from "../dns/sandbox-dns.ts";
@@ -22,7 +22,11 @@ const RESOLVER = "127.0.0.11";
  * Probes the gossip port of the managers, through which gossip is joined, and of the members that follow this host in
  * address order.
  */
-export async function gossipPorts(gossip: Gossip | undefined, managers: readonly string[]): Promise<GossipPorts> {
+export async function gossipPorts(
+  gossip: Gossip | undefined,
+  managers: readonly string[],
+  dial = dialTcp,
+): Promise<GossipPorts> {
   if (!gossip) return { members: 0, peers: [] };
   const own = gossip.address;
   const live = gossip.members().filter(({ state }) => state === "alive" || state === "suspect");
@@ -36,7 +40,7 @@ export async function gossipPorts(gossip: Gossip | undefined, managers: readonly
   const peers = await Promise.all(
     addresses.slice(0, MAX_PEERS).map(async (address) => {
       const name = nameAt.get(address);
-      const [tcp, udp] = await Promise.all([probePort(address, GOSSIP_PORT), name ? responds(name) : undefined]);
+      const [tcp, udp] = await Promise.all([probePort(address, GOSSIP_PORT, dial), name ? responds(name) : undefined]);
       const noRoute = tcp === "nothing" && (await lacksRoute(address, GOSSIP_PORT));
       return { address, tcp, ...(udp !== undefined && { udp }), ...(noRoute && { noRoute }) };
     }),

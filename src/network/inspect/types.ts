@@ -317,6 +317,17 @@ export interface NetworkHost {
   readonly expectedMtu?: number;
   /** The keys in use with this host, on an encrypted network. */
   readonly keys?: HostKeys;
+  /** The path on which this host sends to it, if one of the two is behind NAT. */
+  readonly natPath?: NatPath;
+}
+
+export interface NatPath {
+  /** The data path address of the manager that forwards the packets; "" if the path is direct. */
+  readonly relay: string;
+  /** The "address:port" to which they are sent; "" if none is known. */
+  readonly endpoint: string;
+  /** Neither this path nor another one replies. */
+  readonly isLost: boolean;
 }
 
 export interface ServiceInfo {

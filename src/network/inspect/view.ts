@@ -1,6 +1,7 @@
 /** Implements `NetworkView`. It reads the state, gossip and the kernel, and changes none of them. */
 
 import { plainIp } from "../../base/net/address.ts";
+import { hostDialer } from "../discovery/tunnel.ts";
 import type { Core } from "../core.ts";
 import { ingressOf, meshSandboxOf, reachOf } from "../datapath/balancer-state.ts";
 import type { Datapath } from "../datapath/datapath.ts";
@@ -116,7 +117,8 @@ export class View implements NetworkView {
     return { ...look, keys: Object.fromEntries(hosts.filter((h) => h !== own).map((h) => [h, keys(h)])) };
   };
 
-  readonly gossipPorts = (managers: readonly string[]) => gossipPorts(this.#parts.cluster.gossip, managers);
+  readonly gossipPorts = (managers: readonly string[]) =>
+    gossipPorts(this.#parts.cluster.gossip, managers, hostDialer(this.#parts.core));
 
   readonly listeners = () => listeners(this.#parts.core);
 
@@ -178,6 +180,7 @@ export class View implements NetworkView {
     const { spec } = network;
     const sealed = encryption.look(spec);
     const keys = sealed && encryption.keysInUse(spec);
+    const natPathTo = encryption.natPaths();
     const key = overlayKey(spec.id);
     const options = parseOverlay(spec, core.world);
     const compared: Comparison | undefined = await core.compare(key);
@@ -203,9 +206,10 @@ export class View implements NetworkView {
       namespace: core.namespaces.pathOf(overlayPin(spec.id)),
       ...(network.lbAddress && { balancer: plainIp(network.lbAddress) }),
       elsewhere,
-      hosts: this.#hosts(spec.id, elsewhere).map((host) =>
-        keys && !host.self ? { ...host, keys: keys(host.address) } : host,
-      ),
+      hosts: this.#hosts(spec.id, elsewhere).map((host) => {
+        const natPath = natPathTo(host.address);
+        return keys && !host.self ? { ...host, keys: keys(host.address), ...(natPath && { natPath }) } : host;
+      }),
       links: compared ? linkInfos(compared.plan, compared.actual) : [],
       differences: compared?.steps.map(describeRepairStep) ?? [],
       repairs: repairs.recent().filter(({ namespace }) => namespace === key),

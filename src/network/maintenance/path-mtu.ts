@@ -12,18 +12,21 @@ import { type Path, PathMtus } from "./path-mtu-probe.ts";
 export class PathMtu {
   readonly #core: Core;
   readonly #hosts: () => readonly string[];
+  readonly #targetOf: (host: string) => string;
   readonly paths: PathMtus;
 
-  /** `hosts` returns the data path addresses of the other hosts. */
-  constructor(core: Core, hosts: () => readonly string[]) {
+  /** `hosts` returns the data path addresses of the other hosts, and `targetOf` the address to probe for one, or "". */
+  constructor(core: Core, hosts: () => readonly string[], targetOf: (host: string) => string) {
     this.#core = core;
-    this.#hosts = hosts;
+    this.#targetOf = targetOf;
+    this.#hosts = () => hosts().filter(targetOf);
     const { clock, log } = core;
     this.paths = new PathMtus({
       clock,
       log,
       deviceMtu: () => core.deviceMtu,
-      echo: (to, size, timeoutMs) => echo({ from: core.tunnelEnd?.address ?? "", to, size, timeoutMs, clock }),
+      echo: (host, size, timeoutMs) =>
+        echo({ from: core.tunnelEnd?.address ?? "", to: targetOf(host), size, timeoutMs, clock }),
       changed: (path) => this.#changed(path),
     });
   }
@@ -60,7 +63,12 @@ export class PathMtu {
   }
 
   list(): { host: string; mtu: number | undefined; expected: number }[] {
-    return this.paths.list().map((path) => ({ ...path, expected: this.#core.deviceMtu }));
+    // Many routers in front of a host ignore echoes, which is no fault.
+    const isReported = ({ host, mtu }: Path) => mtu !== undefined || this.#targetOf(host) === host;
+    return this.paths
+      .list()
+      .filter(isReported)
+      .map((path) => ({ ...path, expected: this.#core.deviceMtu }));
   }
 
   close(): void {

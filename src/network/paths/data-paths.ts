@@ -9,6 +9,7 @@ import type { Gossip } from "../../gossip/types.ts";
 import { type EchoSocket, echoSocket } from "../../kernel/sockets/icmp-probe.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
+import { hostDialer } from "../discovery/tunnel.ts";
 import { parseOverlay } from "../drivers/overlay.ts";
 import type { DataPath, DataPathView, ForwardingCheck, PortInfo, SurveyedPath } from "../inspect/types.ts";
 import { INGRESS_SANDBOX_ID, lbSandboxId, overlayKey, sandboxKey } from "../state.ts";
@@ -50,7 +51,7 @@ export class DataPaths implements DataPathView {
           .find(overlayKey(networkId))
           ?.plans.applied?.neighs.some((entry) => entry.address === address && entry.mac === mac) ?? false,
       accepts: async ({ node, nodeAddress }) =>
-        (await probePort(nodeAddress, GOSSIP_PORT)) === "accepted" && !cluster.isSuspended(node),
+        (await probePort(nodeAddress, GOSSIP_PORT, hostDialer(core))) === "accepted" && !cluster.isSuspended(node),
       send: (node, payload) => cluster.gossip?.send(node, payload),
     });
     this.#monitor = new PathMonitor({

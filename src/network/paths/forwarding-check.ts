@@ -58,7 +58,8 @@ export async function checkForwarding(
   const isOff = dropSettings(host)[forwardingSysctls.ip] === "0";
   const untraced = legacyTables(host);
   const check = { isOff, probes: [] as ForwardingCheck["probes"], unseen: [] as number[] };
-  let helpers = ports.length > 0 ? peers.slice(0, MAX_HELPERS) : [];
+  // No other node can send to the ports of a host behind NAT.
+  let helpers = ports.length > 0 && !core.cluster?.isBehindNat ? peers.slice(0, MAX_HELPERS) : [];
   for (let at = 0; at === 0 || (at < ports.length && helpers.length > 0); at += MAX_KNOCKS) {
     const batch = ports.slice(at, at + MAX_KNOCKS);
     const token = randomInt(1, MAX_TOKEN);

@@ -20,7 +20,10 @@ import { openSocketTap, type PacketTap, type TapFilter } from "../../kernel/sock
 import type { Core } from "../core.ts";
 
 const IPPROTO_UDP = 17;
+const IPPROTO_IPV6 = 41;
 const IPPROTO_ESP = 50;
+const IPV6_CHECKSUM = 7;
+const UDP_CHECKSUM_OFFSET = 6;
 /** The headers of UDP and ESP have the same length. */
 const HEADER_BYTES = 8;
 /** Longer than the slowest round. */
@@ -36,6 +39,16 @@ const markFilter = (family: 4 | 6): TapFilter => [
   [0x06, 0, 0, 0xffff],
   [0x06, 0, 0, 0],
 ];
+
+/** ESP gets an SPI that no host uses. A reply needs a raw socket, because WireGuard may have its source port. */
+function rawHeader(channel: "esp" | "wireguard-reply", payload: Buffer): Buffer {
+  if (channel === "esp") return Buffer.alloc(HEADER_BYTES, 0xff);
+  const header = Buffer.alloc(HEADER_BYTES);
+  header.writeUInt16BE(WIREGUARD_PORT, 0);
+  header.writeUInt16BE(WIREGUARD_PORT, 2);
+  header.writeUInt16BE(HEADER_BYTES + payload.length, 4);
+  return header;
+}
 
 interface Run {
   readonly self: number;
@@ -98,24 +111,26 @@ export class PortProbes {
   /** A probe that cannot be sent counts as lost. */
   #send(channel: Exclude<ProbeChannel, "gossip-tcp">, address: string, text: string): void {
     const { cluster, log, namespaces } = this.#core;
-    const port = { "gossip-udp": GOSSIP_PORT, vxlan: cluster?.dataPathPort ?? 0, esp: 0, wireguard: WIREGUARD_PORT };
+    const port = { "gossip-udp": GOSSIP_PORT, vxlan: cluster?.dataPathPort ?? 0, wireguard: WIREGUARD_PORT };
     // Firewalls admit by source address, so it is that of the real traffic. WireGuard leaves it to the route.
     const source =
-      channel === "gossip-udp" ? cluster?.bindAddress : channel !== "wireguard" && cluster?.dataPathAddress;
+      channel === "gossip-udp" ? cluster?.bindAddress : !channel.startsWith("wireguard") && cluster?.dataPathAddress;
     const domain = familyOf(address) === 4 ? libc.AF_INET : libc.AF_INET6;
-    const isEsp = channel === "esp";
+    const isRaw = channel === "esp" || channel === "wireguard-reply";
     let fd: number | undefined;
     try {
-      fd = libc.socket(domain, (isEsp ? libc.SOCK_RAW : libc.SOCK_DGRAM) | libc.SOCK_NONBLOCK, isEsp ? IPPROTO_ESP : 0);
+      fd = libc.socket(
+        domain,
+        (isRaw ? libc.SOCK_RAW : libc.SOCK_DGRAM) | libc.SOCK_NONBLOCK,
+        channel === "esp" ? IPPROTO_ESP : IPPROTO_UDP,
+      );
       if (source && namespaces.host.rtnl.addrs().some((own) => own.address === source))
         libc.bind(fd, sockaddr(source, 0));
-      // The kernel adds the UDP header. That of ESP gets an SPI that no host uses.
       const packet = Buffer.concat([portProbeMark, Buffer.from(text)]);
-      libc.sendto(
-        fd,
-        isEsp ? Buffer.concat([Buffer.alloc(HEADER_BYTES, 0xff), packet]) : packet,
-        sockaddr(address, port[channel]),
-      );
+      if (channel === "wireguard-reply" && domain === libc.AF_INET6)
+        libc.setsockopt(fd, IPPROTO_IPV6, IPV6_CHECKSUM, UDP_CHECKSUM_OFFSET);
+      if (isRaw) libc.sendto(fd, Buffer.concat([rawHeader(channel, packet), packet]), sockaddr(address, 0));
+      else libc.sendto(fd, packet, sockaddr(address, port[channel]));
     } catch (error) {
       log.debug("failed to send a port probe", { channel, address, error });
     } finally {

@@ -5,10 +5,10 @@
  * device. Plaintext VXLAN that reaches the host finds no tunnel for these networks.
  *
  * Inside the tunnel each host has an address derived from its public key, and WireGuard accepts that source only with
- * that key. Pure.
+ * that key. `nat.ts` adds the paths to hosts behind NAT. Pure.
  */
 import { createHash } from "node:crypto";
-import { fromBytes } from "../../base/net/ip-bytes.ts";
+import { fromBytes, ipv6Bytes } from "../../base/net/ip-bytes.ts";
 import type { WireguardPeer } from "../../kernel/types.ts";
 import type { WireguardHost } from "../types.ts";
 
@@ -33,7 +33,10 @@ export interface WireguardKey {
   readonly public: string;
 }
 
-export type PlannedPeer = Pick<WireguardPeer, "publicKey" | "endpoint" | "keepalive" | "addresses">;
+export interface PlannedPeer extends Pick<WireguardPeer, "publicKey" | "endpoint" | "keepalive" | "addresses"> {
+  /** The endpoint is only the first one. The peer's packets and the probes of `nat.ts` change it. */
+  readonly isRoaming?: boolean;
+}
 
 export interface PlannedWireguard {
   readonly device: string;
@@ -43,17 +46,38 @@ export interface PlannedWireguard {
   readonly peers: ReadonlyMap<string, PlannedPeer>;
 }
 
-/** Derives a host's address inside the tunnel. */
-export const insideAddress = (publicKey: string): string =>
-  fromBytes(
-    Buffer.concat([net, createHash("sha256").update(Buffer.from(publicKey, "base64")).digest().subarray(0, 10)]),
-  );
+const digestOf = (publicKey: string): Buffer => createHash("sha256").update(Buffer.from(publicKey, "base64")).digest();
 
-/** Returns a host's candidate endpoints: its advertised data path address, and the address that the managers see. */
-export const wireguardEndpoints = ({ address, seen, port }: WireguardHost): HostEndpoint[] =>
-  [...new Set([address, seen])]
-    .filter((candidate) => candidate !== "")
-    .map((candidate) => ({ address: candidate, port }));
+/** Each relay has a unique local prefix of its own, in which it stands in for all other hosts. */
+const prefixOf = (relay: string): Buffer =>
+  relay === "" ? net : Buffer.concat([net.subarray(0, 1), digestOf(relay).subarray(-5)]);
+
+/** The first address of a relay's prefix or, without a relay, of the hosts' own. */
+export const insideNetwork = (relay = ""): string => fromBytes(Buffer.concat([prefixOf(relay)], 16));
+
+/** Derives a host's address inside the tunnel. `relay` is the public key of the manager through which it is reached. */
+export const insideAddress = (publicKey: string, relay = ""): string =>
+  fromBytes(Buffer.concat([prefixOf(relay), digestOf(publicKey).subarray(0, 10)]));
+
+/** Converts an address in a relay's prefix to the host's own. */
+export const withoutRelay = (address: string): string =>
+  fromBytes(Buffer.concat([net, ipv6Bytes(address).subarray(net.length)]));
+
+export const isHostBehindNat = (host: WireguardHost | undefined): boolean => host?.lanAddress !== undefined;
+
+/**
+ * Returns the endpoints at which `self` tries a host: its data path address or, behind NAT, its LAN address, and the
+ * address that the managers see. A host that is reachable itself waits for one behind NAT to send first.
+ */
+export function wireguardEndpoints(host: WireguardHost, self?: WireguardHost): HostEndpoint[] {
+  const { address, seen, port, lanAddress, seenPort = port } = host;
+  if (lanAddress === undefined)
+    return [...new Set([address, seen])].filter(Boolean).map((candidate) => ({ address: candidate, port }));
+  if (!self || !isHostBehindNat(self)) return [];
+  const onLan = lanAddress === self.lanAddress ? [] : [{ address: lanAddress, port }];
+  const atRouter = seen === "" ? [] : [{ address: seen, port: seenPort }];
+  return seen === self.seen ? [...onLan, ...atRouter] : [...atRouter, ...onLan];
+}
 
 export const hasRecentHandshake = ({ handshake }: Pick<WireguardPeer, "handshake">, nowMs: number): boolean =>
   handshake * 1000 > nowMs - ALIVE * 1000;
@@ -89,6 +113,15 @@ export interface WireguardInputs {
   readonly inside: ReadonlyMap<string, string>;
   /** This host is behind NAT and sends keepalives. */
   readonly translated: boolean;
+  /** Set if gossip with some hosts travels in the tunnel. */
+  readonly tunnelled?: TunnelledAddresses | undefined;
+}
+
+export interface TunnelledAddresses {
+  /** By gossip address: the address inside the tunnel on the path in use. */
+  readonly inside: ReadonlyMap<string, string>;
+  /** Gossip addresses, by the hosts' own addresses inside the tunnel. */
+  readonly outside: ReadonlyMap<string, string>;
 }
 
 /** Returns the peers by public key: all hosts except this one. */
@@ -99,12 +132,16 @@ export function peersOf({
   translated,
 }: Omit<WireguardInputs, "inside">): ReadonlyMap<string, PlannedPeer> {
   const peers = new Map<string, PlannedPeer>();
+  const self = hosts.find(({ publicKey }) => publicKey === key.public);
   for (const host of hosts) {
     const { publicKey } = host;
     if (publicKey === key.public) continue;
-    const endpoint = endpoints.get(publicKey) ?? wireguardEndpoints(host)[0];
+    const endpoint = endpoints.get(publicKey) ?? wireguardEndpoints(host, self)[0];
     const keepalive = translated ? KEEPALIVE : 0;
-    peers.set(publicKey, { publicKey, endpoint, keepalive, addresses: [insideAddress(publicKey)] });
+    const relayed = host.isManager ? [`${insideNetwork(publicKey)}/${INSIDE_PREFIX}`] : [];
+    const addresses = [insideAddress(publicKey), ...relayed];
+    const isRoaming = isHostBehindNat(self) || isHostBehindNat(host);
+    peers.set(publicKey, { publicKey, endpoint, keepalive, addresses, ...(isRoaming && { isRoaming }) });
   }
   return peers;
 }

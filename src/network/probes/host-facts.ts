@@ -1,6 +1,7 @@
 /**
  * Reads the state that explains a lost probe: routes, other programs' tables, conntrack drops and encrypted traffic.
  */
+import { hostOfAddress } from "../../base/net/host-port.ts";
 import { plainIp } from "../../base/net/address.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
 import { KernelError } from "../../kernel/error.ts";
@@ -151,9 +152,11 @@ export function watchCipher(
   mode: "esp" | "wireguard",
   peer: string,
 ): () => CipherReport {
+  const endpoint = encryption.natPaths()(peer)?.endpoint;
+  const outer = endpoint ? hostOfAddress(endpoint) : peer;
   const at =
-    familyOf(peer) === 4 ? { protocol: 9, from: 12, to: 16, ports: 20 } : { protocol: 6, from: 20, to: 36, ports: 40 };
-  const lastWord = toBytes(peer).subarray(-4).readUInt32BE();
+    familyOf(outer) === 4 ? { protocol: 9, from: 12, to: 16, ports: 20 } : { protocol: 6, from: 20, to: 36, ports: 40 };
+  const lastWord = toBytes(outer).subarray(-4).readUInt32BE();
   const tap = (address: number, ownPort: number) => {
     const port: PacketField[] = mode === "esp" ? [] : [{ offset: at.ports + ownPort, size: 2, value: WIREGUARD_PORT }];
     const protocol: PacketField = { offset: at.protocol, size: 1, value: mode === "esp" ? ESP : UDP };

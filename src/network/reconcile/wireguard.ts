@@ -38,8 +38,10 @@ export function diffWireguard(
     const now = has.get(peer.publicKey);
     if (!now) return [peer];
     // A responsive peer keeps its current endpoint, whatever the plan says.
-    const stays = hasRecentHandshake(now, actual?.at ?? 0) || sameEndpoint(now.endpoint, peer.endpoint);
-    const same = now.keepalive === peer.keepalive && now.addresses.join() === peer.addresses.join();
+    const stays =
+      peer.isRoaming || hasRecentHandshake(now, actual?.at ?? 0) || sameEndpoint(now.endpoint, peer.endpoint);
+    const same =
+      now.keepalive === peer.keepalive && now.addresses.toSorted().join() === peer.addresses.toSorted().join();
     if (stays && same) return [];
     return [stays ? { ...peer, endpoint: undefined } : peer];
   });

@@ -1,7 +1,7 @@
 /** Plans where a packet from a local container goes, from the gossip records and the kernel's state. Pure. */
 import { plainIp, isLoopback } from "../../base/net/address.ts";
 import { taskForClient } from "../balancer/affinity.ts";
-import type { NetworkInfo, ServiceInfo } from "../inspect/types.ts";
+import type { NatPath, NetworkInfo, ServiceInfo } from "../inspect/types.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
 import { subnetCovers } from "../probes/collisions.ts";
 import { HOST_PLACE, type PlannedWay, type SourcePlan } from "./protocol.ts";
@@ -155,7 +155,14 @@ function through(network: NetworkInfo, endpoint: EndpointState, address: string,
   const encryption = key === undefined ? "" : key === "" ? ", no key to encrypt it" : `, encrypted with key ${key}`;
   const gossip = state === "alive" ? "" : `; gossip reports it as ${state}`;
   step(`UDP to ${peer ?? remote.host}, VNI ${vni}${encryption}${gossip}`, state === "alive" && key !== "");
+  if (host?.natPath) step(natPathStep(host.natPath, hosts), !host.natPath.isLost);
   return { ...path, name: remote.name, place: `${network.id}/${address}`, host: remote.host };
+}
+
+function natPathStep({ relay, endpoint, isLost }: NatPath, names: TraceInputs["hosts"]): string {
+  if (isLost) return "one of the hosts is behind NAT, and no path replies, either directly or through a manager";
+  if (relay === "") return `the path is direct, to ${endpoint}`;
+  return `no direct path replies, so the manager ${names[relay] ?? relay} forwards it`;
 }
 
 const isRight = (verdict: string) => verdict === "ok" || verdict === "";

@@ -5,7 +5,12 @@
 import { create, equals } from "@bufbuild/protobuf";
 import { AgentInstanceSchema, type SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { type NodeDescription, NodeDescriptionSchema, type NodeTLSInfo } from "#proto/docker/swarmkit/types_pb.js";
+import {
+  type NodeDescription,
+  NodeDescriptionSchema,
+  type NodeTLSInfo,
+  PluginDescriptionSchema,
+} from "#proto/docker/swarmkit/types_pb.js";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { swarmId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
@@ -13,6 +18,7 @@ import { backoffDelay } from "../../base/time/backoff.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { isDuplicateText } from "../status/duplicates.ts";
 import { HOST_SHUTDOWN_ERROR } from "../status/host-shutdown.ts";
+import { unreachedPlugin } from "../status/nat.ts";
 import { isRemovalRefusal } from "../status/removal.ts";
 import type { Executor } from "../types.ts";
 import { Attachments } from "./attachments.ts";
@@ -49,6 +55,8 @@ export interface AgentOptions {
   connect(addr: string): Connection;
   /** Returns the trusted root and the certificate's issuer. Managers need them to complete a root rotation. */
   tlsInfo(): NodeTLSInfo;
+  /** See `status/nat.ts`. */
+  isUnreached?(): boolean;
   /** See `ca/removal-proof.ts`. */
   removalKey?(): Uint8Array;
   provesRemoval?: RemovalCheckOptions["provesRemoval"];
@@ -382,7 +390,11 @@ export class Agent implements AsyncDisposable {
   }
 
   async #describe(): Promise<NodeDescription> {
-    return { ...(await this.#options.executor.describe()), tlsInfo: this.#options.tlsInfo() };
+    const description = { ...(await this.#options.executor.describe()), tlsInfo: this.#options.tlsInfo() };
+    const { engine } = description;
+    if (!engine || !this.#options.isUnreached?.()) return description;
+    const plugins = [create(PluginDescriptionSchema, unreachedPlugin), ...engine.plugins];
+    return { ...description, engine: { ...engine, plugins } };
   }
 
   async #watchDescription(reported: NodeDescription, signal: AbortSignal): Promise<void> {

@@ -2,6 +2,7 @@
 import * as z from "zod";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ProbeParty, probeChannels } from "../../base/net/port-probe.ts";
+import { isBehindNat } from "../status/nat.ts";
 import { type NodeCaller, nodeCall } from "./node-call.ts";
 
 const ip = z.union([z.ipv4(), z.ipv6()]);
@@ -29,5 +30,6 @@ export const portProbeCall = nodeCall(
 export const probePartyOf = (node: Node, caller: NodeCaller): ProbeParty & { readonly node: Node } => ({
   node,
   seen: node.status?.addr,
+  isBehindNat: isBehindNat(node),
   probe: (request) => caller(portProbeCall, request),
 });

@@ -43,6 +43,8 @@ export interface ManagerOptions {
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
   /** Takes part in the probe of a joining host. */
   readonly probePorts?: Executor["probePorts"] | undefined;
+  readonly natEndpoints?: Executor["natEndpoints"] | undefined;
+  readonly probeGossipPort?: Executor["probeGossipPort"] | undefined;
   /** The addresses of the hosts that gossip knows. */
   readonly gossipHosts?: (() => string[]) | undefined;
   /** Serves a member's connection for image transfers. */

@@ -2,7 +2,7 @@
  * Obtains a node certificate: downloads the root and checks it against the token's digest, sends a CSR, and polls until
  * the certificate is issued. A renewal does the same over mutual TLS, without a token. (SwarmKit: ca/certificates.go)
  */
-import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
+import { CA, type IssueNodeCertificateResponse, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import type { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.js";
 import { type Clock, sleep } from "../../base/time/clock.ts";
@@ -65,6 +65,9 @@ export function checkRoots(rootPem: string): void {
   }
 }
 
+/** Whether the swarm would take this host as a node behind NAT. Older managers give no reason. */
+export type NatTerms = Pick<IssueNodeCertificateResponse, "admitsNat" | "natObstacle">;
+
 export interface CertificateRequest extends Common {
   readonly rootPem: string;
   /** The join token. It is empty for a renewal. */
@@ -73,7 +76,7 @@ export interface CertificateRequest extends Common {
   /** The signing request and its key. By default they are generated. */
   readonly csr?: { readonly csrPem: string; readonly keyPem: string };
   /** Called if the swarm admits only hosts on which WireGuard works. Throws if it does not. */
-  probeWireguard?(channel: Channel): Promise<void>;
+  probeWireguard?(channel: Channel, terms: NatTerms): Promise<void>;
   /** The address of any manager. */
   managerAddr(): string;
   /** Opens a connection to a manager. This module closes it. */
@@ -102,13 +105,14 @@ export async function requestCertificate(request: CertificateRequest): Promise<I
             token,
             canProbeWireguard,
             hasProbedWireguard,
+            supportsNat: true,
             ...(availability === undefined ? {} : { availability }),
           },
           { timeoutMs: CALL_MS, signal },
         );
       const response = await issue(false);
       if (!response.needsWireguardProbe) return response.nodeId;
-      await request.probeWireguard?.(channel);
+      await request.probeWireguard?.(channel, response);
       return (await issue(true)).nodeId;
     } finally {
       channel.close();

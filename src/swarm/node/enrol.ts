@@ -19,6 +19,7 @@ const WITHDRAW_MS = 6_000;
 
 export interface EnrolOptions {
   readonly executor: JoinProbeOptions["executor"];
+  readonly hostAddresses?: JoinProbeOptions["hostAddresses"];
   readonly clock: Clock;
   readonly log: Logger;
   readonly random: () => number;
@@ -28,12 +29,16 @@ export interface EnrolOptions {
   onFailure(error: unknown): void;
 }
 
-/** Obtains a certificate with the token in `state.join`. Returns the new state, which is already on disk. */
-export async function enrol(
-  stateDir: string,
-  state: StoredNode,
-  options: EnrolOptions,
-): Promise<{ identity: NodeIdentity; state: StoredNode }> {
+export interface Enrolled {
+  readonly identity: NodeIdentity;
+  /** It is already on disk. */
+  readonly state: StoredNode;
+  /** Whether the swarm would take this host as a node behind NAT. */
+  readonly admitsNat: boolean;
+}
+
+/** Obtains a certificate with the token in `state.join`. */
+export async function enrol(stateDir: string, state: StoredNode, options: EnrolOptions): Promise<Enrolled> {
   writeState(stateDir, state);
   // The managers recognize a repeated attempt by its signing request.
   const csr = await createCsr();
@@ -64,8 +69,8 @@ async function once(
   stateDir: string,
   state: StoredNode,
   csr: NonNullable<CertificateRequest["csr"]>,
-  { clock, executor, log, random, signal }: EnrolOptions,
-): Promise<{ identity: NodeIdentity; state: StoredNode }> {
+  { clock, executor, hostAddresses, log, random, signal }: EnrolOptions,
+): Promise<Enrolled> {
   const { join } = state;
   if (!join) throw new Error("no join is in progress");
   const pick = () => {
@@ -75,12 +80,22 @@ async function once(
   };
   const { token } = join;
   const rootPem = await downloadRoot(pick(), token, { clock, log, signal });
+  let probed = state;
+  let admitsNat = false;
   const issued = await requestCertificate({
     rootPem,
     token,
     csr,
     availability: join.availability,
-    probeWireguard: (channel) => probeJoin(channel, state, { executor, clock, signal }),
+    async probeWireguard(channel, terms) {
+      admitsNat = terms.admitsNat;
+      probed = {
+        ...state,
+        behindNat: await probeJoin(channel, state, terms, { executor, hostAddresses, clock, signal }),
+      };
+      // Writing the certificate commits the join, so this must be stored first.
+      writeState(stateDir, probed);
+    },
     managerAddr: pick,
     connect: (addr) => anonymousConnection(addr, rootPem),
     clock,
@@ -88,9 +103,9 @@ async function once(
     signal,
   });
   const identity = NodeIdentity.create(stateDir, rootPem, issued);
-  const joined = { ...withoutJoin(state), manager: identity.isManager };
+  const joined = { ...withoutJoin(probed), manager: identity.isManager };
   writeState(stateDir, joined);
-  return { identity, state: joined };
+  return { identity, state: joined, admitsNat };
 }
 
 /** Asks the managers to remove the node of an unfinished join, if this host has got its certificate. Never throws. */

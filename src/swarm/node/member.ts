@@ -40,6 +40,10 @@ export interface MemberOptions {
   readonly hostAddresses: HostAddresses | undefined;
   /** See `StoredNode`. */
   readonly selfSigned?: { readonly at: number; readonly notAfter: number } | undefined;
+  readonly behindNat?: boolean | undefined;
+  readonly unreached?: boolean | undefined;
+  /** Called when a manager reaches an unreached node, so that it can be persisted. */
+  onReached(): void;
   /** This node's manager, if it has one. The caller has already started it. */
   readonly manager?: Manager | undefined;
   /** Starts the manager of a promoted node. */
@@ -99,6 +103,7 @@ export class SwarmMember implements AsyncDisposable {
       random,
       connect: (addr) => identity.connect(addr),
       tlsInfo: () => identity.tlsInfo(),
+      isUnreached: () => this.reachability.isUnreached,
       removalKey: () => identity.removalKey(),
       provesRemoval: (addr, signal) => provesRemoval(identity, addr, signal),
       onMessage: (message) => this.#onMessage(message),

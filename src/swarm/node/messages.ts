@@ -4,6 +4,7 @@
  */
 import { conflict, SkeinError, unavailable } from "../../base/errors.ts";
 import { ENCRYPTION_SETTING } from "../../base/net/default-encryption.ts";
+import type { UnreachableAddress } from "../types.ts";
 
 export const LEAVING_DELETES =
   "Leaving deletes this host's swarm identity and task containers and, on a manager, its copy of the swarm's services, secrets and configs, which may be the only one.";
@@ -89,6 +90,17 @@ export const joinTimeout = () =>
   unavailable(
     'Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the "docker info" command to see the current swarm status of your node.',
   );
+
+export function joinedUnreached(address: string, { seen, reachesSeen }: UnreachableAddress): SkeinError {
+  const remedy = reachesSeen
+    ? `The manager does reach it at ${seen}, so repeat this command with --advertise-addr ${seen}.`
+    : seen === address
+      ? "Allow TCP and UDP port 7946 and the data path port, by default UDP 4789, between all nodes; this node then gets such tasks by itself."
+      : `Its connections come from ${seen}, so it seems to be behind NAT. Either repeat this command with an --advertise-addr that all nodes reach, such as a VPN's, or run "docker swarm leave" here and "skein swarm encryption wireguard" on a manager, and join again as a worker.`;
+  return unavailable(
+    `This node joined the swarm, but gets no task on an overlay network, because the manager cannot connect to TCP port 7946 of ${address}. ${remedy}`,
+  );
+}
 
 export const joinFailed = (reason: string) => `this host failed to join the swarm: ${reason}`;
 

@@ -6,7 +6,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf, SkeinError, unavailable } from "../../base/errors.ts";
 import { IMAGES_ALPN, type TransferAlpn, VOLUMES_ALPN } from "../ca/transport.ts";
 import type { Logger } from "../../base/log.ts";
-import type { HostPort } from "../../base/net/host-port.ts";
+import { type HostPort, hostOfAddress } from "../../base/net/host-port.ts";
 import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { invalidUnlockKey, parseUnlockKey } from "../ca/encryption-at-rest.ts";
 import { forgetUnlockKey, Locked, unlockKeys } from "../ca/files.ts";
@@ -170,7 +170,8 @@ class HostNode implements SwarmNode {
     const { joined } = await this.#membership.mutex.run(async () => {
       if (this.#hasMembership()) return this.#rejoin(request);
       parseToken(request.joinToken);
-      const state = await stateOfJoin(request, this.#options.sourceAddressTo);
+      const { hostAddresses, sourceAddressTo } = this.#options;
+      const state = { ...(await stateOfJoin(request, sourceAddressTo)), ...(hostAddresses && { unreached: true }) };
       clearState(this.#options.stateDir);
       // Wrap the promise in an object, so that the mutex is not held during the join.
       return { joined: this.#startJoin(state, false) };
@@ -179,6 +180,9 @@ class HostNode implements SwarmNode {
       throw messages.joinTimeout();
     });
     await this.#awaitNetworks();
+    // Docker's clients show no warning for a join.
+    const warning = await joined;
+    if (warning) throw warning;
   }
 
   /**
@@ -396,11 +400,11 @@ class HostNode implements SwarmNode {
   }
 
   /**
-   * Joins in the background and returns a promise for the result. As in dockerd, a failure while the user is still
+   * Joins in the background, and resolves with a warning for the user, if any. As in dockerd, a failure while the user is still
    * waiting undoes the join; later failures are retried. So is that of a manager with an etcd member, which the others'
    * quorum may already need.
    */
-  #startJoin(state: StoredNode, retryFromStart: boolean): Promise<void> {
+  #startJoin(state: StoredNode, retryFromStart: boolean): Promise<SkeinError | undefined> {
     const { clock, log, random, stateDir } = this.#options;
     const abort = new AbortController();
     const phase: Phase & { kind: "pending" } = { kind: "pending", abort, error: "", done: Promise.resolve() };
@@ -409,6 +413,7 @@ class HostNode implements SwarmNode {
     const isAwaited = () => !retryFromStart && clock.steady() - began < REGISTRATION_MS;
     const options: EnrolOptions = {
       executor: this.#options.executor,
+      hostAddresses: this.#options.hostAddresses,
       clock,
       log,
       random,
@@ -419,11 +424,13 @@ class HostNode implements SwarmNode {
         this.#membership.set(phase);
       },
     };
+    let warning: SkeinError | undefined;
     const join = async () => {
       const enrolled = await enrol(stateDir, state, options);
       this.#membership.state = enrolled.state;
-      const tested = await withReachableAddress(enrolled.identity, enrolled.state, this.#options);
-      if (tested !== enrolled.state) this.#membership.persist(tested);
+      const { state: tested, problem } = await withReachableAddress(enrolled, this.#options);
+      warning = problem && messages.joinedUnreached(hostOfAddress(tested.advertiseAddr), problem);
+      this.#membership.persist(tested);
       const how = { restored: false, signal: abort.signal, onJoinRefusal: options.onFailure };
       return retryJoin(() => this.#membership.startMember(enrolled.identity, tested, how), options);
     };
@@ -441,6 +448,8 @@ class HostNode implements SwarmNode {
     phase.done = done.then(() => {});
     phase.done.catch(() => {});
     this.#membership.set(phase);
-    return done;
+    const joined = done.then(() => warning);
+    joined.catch(() => {});
+    return joined;
   }
 }

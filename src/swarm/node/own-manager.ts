@@ -68,6 +68,8 @@ export function startOwnManager(
     ...(signal ? { signal } : {}),
     isSilent: (host) => executor.isSilent?.(host),
     probePorts: executor.probePorts?.bind(executor),
+    natEndpoints: executor.natEndpoints?.bind(executor),
+    probeGossipPort: executor.probeGossipPort?.bind(executor),
     gossipHosts: executor.gossipHosts?.bind(executor),
     acceptImages: executor.acceptImages?.bind(executor),
     acceptVolumes: executor.acceptVolumes?.bind(executor),

@@ -1,6 +1,7 @@
 /** The phases of this host's membership, and the status reported for each. */
 import { messageOf } from "../../base/errors.ts";
 import { hostOfAddress } from "../../base/net/host-port.ts";
+import { natNodeAddress } from "../status/nat.ts";
 import type { LocalNode } from "../types.ts";
 import type { SwarmMember } from "./member.ts";
 import * as messages from "./messages.ts";
@@ -25,7 +26,9 @@ export const inactive: Phase = { kind: "inactive", error: "" };
 
 export function localNode(phase: Phase, state: StoredNode | undefined, nowMs: number): LocalNode {
   const member = phase.kind === "member" ? phase.member : undefined;
-  const nodeAddr = state ? hostOfAddress(state.advertiseAddr) : "";
+  const advertised = state ? hostOfAddress(state.advertiseAddr) : "";
+  const natNodeId = state?.behindNat ? member?.identity.nodeId : undefined;
+  const nodeAddr = natNodeId ? natNodeAddress(natNodeId, advertised) : advertised;
   const warning = phase.kind === "inactive" ? phase.warning : member?.removalWatch.warning;
   return {
     state: stateOf(phase),
@@ -34,6 +37,7 @@ export function localNode(phase: Phase, state: StoredNode | undefined, nowMs: nu
     nodeAddr,
     ...(state && { listenAddr: hostOfAddress(state.listenAddr) }),
     dataPathAddr: state?.dataPathAddr || nodeAddr,
+    ...(natNodeId && { lanAddr: advertised, dataPathAddr: nodeAddr }),
     dataPathPort: member?.agent.node?.VXLANUDPPort || DEFAULT_DATA_PATH_PORT,
     isManager: member?.manager !== undefined,
     preparing: state?.manager === true && phase.kind === "inactive" && phase.error === "",
@@ -41,7 +45,8 @@ export function localNode(phase: Phase, state: StoredNode | undefined, nowMs: nu
     ...(warning !== undefined && { warning }),
     remoteManagers: member?.remotes.peers() ?? [],
     ...(member?.reachability.problem && { unreachable: member.reachability.problem }),
-    ...(state?.autoAddress && state.localAddrs?.includes(nodeAddr) === false && { isNatDetected: true }),
+    ...(member?.reachability.isUnreached && { isUnreached: true }),
+    ...(state?.autoAddress && state.localAddrs?.includes(advertised) === false && { isNatDetected: true }),
     ...(member?.agent.managerAddr && !member.manager && { sessionAddr: member.agent.managerAddr }),
     ...(member && { certificate: member.identity.validity }),
   };

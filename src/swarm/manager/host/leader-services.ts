@@ -64,6 +64,8 @@ export interface LeaderServicesOptions {
   readonly confirmLead: () => Promise<boolean>;
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
   readonly probePorts?: Executor["probePorts"] | undefined;
+  readonly natEndpoints?: Executor["natEndpoints"] | undefined;
+  readonly probeGossipPort?: Executor["probeGossipPort"] | undefined;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -88,7 +90,8 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     managerId: nodeId,
     managerHost: splitAddress(addr).host,
     isSilent: options.isSilent,
-    probe: probeTcp,
+    probe: options.probeGossipPort ?? probeTcp,
+    natEndpoints: options.natEndpoints,
   });
   const broker = new LogBroker(store, authority, clock);
   const tunnels = new NodeTunnelBroker(authority, clock, (id) => nodeNameOf(store.view.get("node", id)) || id);

@@ -18,7 +18,7 @@ import type { ManagerPeers } from "./peers.ts";
 import type { StoreReplica } from "./replica.ts";
 import type { ManagerTransport } from "./transport.ts";
 
-type Options = Pick<ManagerOptions, "isSilent" | "probePorts" | "clock" | "log">;
+type Options = Pick<ManagerOptions, "isSilent" | "probePorts" | "natEndpoints" | "probeGossipPort" | "clock" | "log">;
 
 interface Dependencies {
   readonly nodeId: string;
@@ -105,7 +105,7 @@ export class ManagerRole {
   }
 
   #startLeaderServices(): LeaderServices {
-    const { clock, isSilent, probePorts, log } = this.#options;
+    const { clock, isSilent, probePorts, natEndpoints, probeGossipPort, log } = this.#options;
     const { clusterId, firstTerm, keys, nodeId, replica, transport } = this.#dependencies;
     const { authority } = transport;
     const { opened } = replica;
@@ -125,6 +125,8 @@ export class ManagerRole {
       confirmLead: () => this.leadership.confirm(),
       isSilent,
       probePorts,
+      natEndpoints,
+      probeGossipPort,
       clock,
       log,
     });

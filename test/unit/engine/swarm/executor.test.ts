@@ -29,6 +29,7 @@ function setup(restoredNetworks: { scope: string }[] = []) {
       drivers: () => ["overlay", "bridge", "null"],
       encryption: () => ["esp"],
       wireguard: () => undefined,
+      setWireguardHosts: async () => {},
       startCluster: async (cluster: { advertiseAddress: string; dataPathPort: number }) => {
         calls.push(`start ${cluster.advertiseAddress} ${cluster.dataPathPort}`);
       },

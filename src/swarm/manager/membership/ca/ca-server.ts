@@ -24,6 +24,7 @@ import { WIREGUARD_PORT } from "../../../../base/net/port-probe.ts";
 import { checkCsr, identityOf, MANAGER_OU, WORKER_OU } from "../../../ca/certificates.ts";
 import { provesPossession } from "../../../ca/possession.ts";
 import { isSameSecret } from "../../../../base/constant-time.ts";
+import { isBehindNat, natNodeAddress, natObstacle } from "../../../status/nat.ts";
 import type { ObjectStore } from "../../../store/store.ts";
 import type { Authorizer } from "../../common/auth.ts";
 import { RateLimitedWarning } from "../../common/unauthenticated-limits.ts";
@@ -40,6 +41,9 @@ function isFinal(state: IssuanceStatus | undefined): boolean {
 const MAX_CSR_BYTES = 16 << 10;
 
 const NEEDS_WIREGUARD = `this swarm encrypts its networks with WireGuard (UDP port ${WIREGUARD_PORT}), so Docker Engine cannot join it. Install the managers' version of Skein on this host, or run "skein swarm encryption none" on a manager and create ingress again`;
+
+const NEEDS_NAT =
+  "this swarm has nodes behind NAT, which this host's engine could not reach. Install the managers' version of Skein on this host";
 
 async function requireCsr(csr: Uint8Array): Promise<void> {
   if (csr.length > MAX_CSR_BYTES)
@@ -95,7 +99,8 @@ export class CaServer {
   /** Handlers of the `NodeCA` service. */
   node(): Handlers<typeof NodeCA> {
     return {
-      issueNodeCertificate: async ({ csr, token, availability, canProbeWireguard, hasProbedWireguard }, context) => {
+      issueNodeCertificate: async (request, context) => {
+        const { csr, token, availability, canProbeWireguard, hasProbedWireguard, supportsNat } = request;
         if (csr.length === 0) throw new GrpcError(status.INVALID_ARGUMENT, "InvalidArgument");
         const member = this.#member(context);
         const role = member === undefined ? this.#roleOf(token) : undefined;
@@ -105,9 +110,12 @@ export class CaServer {
         // Parse the CSR only after authentication.
         await requireCsr(csr);
         if (member !== undefined) return this.#renew(csr, member);
+        const nodes = this.#store.view.all("node");
+        if (!supportsNat && nodes.some(isBehindNat)) throw new GrpcError(status.INVALID_ARGUMENT, NEEDS_NAT);
         if (this.#cluster()?.wireguardByDefault && !hasProbedWireguard) {
-          if (canProbeWireguard) return { needsWireguardProbe: true };
-          throw new GrpcError(status.INVALID_ARGUMENT, NEEDS_WIREGUARD);
+          if (!canProbeWireguard) throw new GrpcError(status.INVALID_ARGUMENT, NEEDS_WIREGUARD);
+          const obstacle = natObstacle(nodes, role === NodeRole.MANAGER);
+          return { needsWireguardProbe: true, admitsNat: obstacle === "", natObstacle: obstacle };
         }
         return this.#enroll(csr, role ?? NodeRole.WORKER, availability);
       },
@@ -187,8 +195,15 @@ export class CaServer {
     });
   }
 
-  async #enroll(csr: Uint8Array, role: NodeRole, availability: NodeSpec_Availability) {
+  /** The address of a node behind NAT follows from its ID, and must be no other node's. */
+  #newNodeId(): string {
     const id = swarmId();
+    const address = natNodeAddress(id, "0.0.0.0");
+    return this.#store.view.all("node").some((node) => node.status?.addr === address) ? this.#newNodeId() : id;
+  }
+
+  async #enroll(csr: Uint8Array, role: NodeRole, availability: NodeSpec_Availability) {
+    const id = this.#newNodeId();
     const membership = NodeSpec_Membership.ACCEPTED;
     const node = create(NodeSchema, {
       id,

@@ -6,8 +6,14 @@ import { rpcError } from "../../common/errors.ts";
 import { isSkeinNode } from "../../common/tasks.ts";
 import { knownSchemaVersion, schemaObstacle } from "../../../specs/schema-version.ts";
 import { nodeNameOf } from "../../../status/names.ts";
+import { isBehindNat } from "../../../status/nat.ts";
 
 export function checkPromotable(node: Node, view: Reader): void {
+  if (isBehindNat(node))
+    throw rpcError(
+      "FailedPrecondition",
+      `node ${nodeNameOf(node)} cannot be promoted: a manager must be reachable by all nodes, and this one is behind NAT or a firewall. To change that, open the swarm's ports to it, and have it leave and join again`,
+    );
   const obstacle = isSkeinNode(node) && schemaObstacle(knownSchemaVersion(node), view);
   if (obstacle)
     throw rpcError(

@@ -10,8 +10,6 @@ import {
   type SessionMessage,
   SessionMessageSchema,
   type SessionRequest,
-  type WireguardHosts,
-  WireguardHostsSchema,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Node, NodeSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -24,12 +22,12 @@ import type { TcpProbeResult } from "../../../../base/net/tcp-probe.ts";
 import type { Clock } from "../../../../base/time/clock.ts";
 import { sleep } from "../../../../base/time/clock.ts";
 import { REMOVAL_KEY_BYTES } from "../../../ca/removal-proof.ts";
+import { lanAddressOf, natNodeAddress } from "../../../status/nat.ts";
 import { removalRefusal } from "../../../status/removal.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { endDeletedVolume, PinnedResourceLists } from "../../deciding/volumes/index.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../../common/defaults.ts";
 import { endTask } from "../../deciding/plan/slots/stops.ts";
-import { concernsWireguard, wireguardHosts } from "../../deciding/overlay/wireguard.ts";
 import { type Authorizer, anyNode } from "../../common/auth.ts";
 import { isOnNode, isSkeinNode } from "../../common/tasks.ts";
 import { AssignmentSet } from "./assignments.ts";
@@ -42,6 +40,7 @@ import { RemovalLists } from "./removal-lists.ts";
 import { changedStackEntries } from "./sent-stacks.ts";
 import { ReportTimes } from "../../common/report-times.ts";
 import { isKnown, StatusWriter } from "./status.ts";
+import { WireguardList, type WireguardListOptions } from "./wireguard-list.ts";
 import { awaitingSession } from "../../membership/leadership/awaited-sessions.ts";
 import { outdatedNodeRefusal } from "../../../specs/oldest-version.ts";
 import { validDescription, validTaskStatus } from "../../deciding/validation/reports.ts";
@@ -68,6 +67,7 @@ export interface DispatcherOptions {
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
   /** Sends a TCP probe to a host whose daemon is unresponsive. */
   readonly probe?: ((host: string) => Promise<TcpProbeResult>) | undefined;
+  readonly natEndpoints?: WireguardListOptions["natEndpoints"];
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -94,10 +94,10 @@ export class Dispatcher {
   readonly #removals: RemovalLists;
   readonly #orphans = new Map<string, () => void>();
   readonly #closing = new AbortController();
-  #wireguard: WireguardHosts | undefined;
+  readonly #wireguard: WireguardList;
 
   constructor(options: DispatcherOptions) {
-    const { store, clusterId, managerId, managerHost, authority, isSilent, probe, clock, log } = options;
+    const { store, clusterId, managerId, managerHost, authority, isSilent, probe, natEndpoints, clock, log } = options;
     this.#store = store;
     this.#clusterId = clusterId;
     this.#managerId = managerId;
@@ -127,6 +127,7 @@ export class Dispatcher {
     );
     this.#portWaits = new PortWaits(store.view);
     this.#removals = new RemovalLists(store.view, clusterId, clock);
+    this.#wireguard = new WireguardList({ view: store.view, clock, natEndpoints, onChange: () => this.#markAll() });
     this.#budget = new WriteBudget(clock);
     this.#records = new NodeRecords(store, clock, log);
     this.#claims = new SessionClaims({
@@ -211,6 +212,7 @@ export class Dispatcher {
     this.#liveness.close(new GrpcError(status.ABORTED, "node must disconnect"));
     this.#statuses.close();
     this.#records.close();
+    this.#wireguard.close();
     for (const cancel of this.#orphans.values()) cancel();
   }
 
@@ -293,7 +295,9 @@ export class Dispatcher {
     this.#removals.hold(nodeId, removedNodes);
     using feed = openFeed(this.#sessionFeeds, nodeId);
     const signal = AbortSignal.any([context.signal, session.ended.signal, this.#closing.signal]);
-    const addr = nodeId === this.#managerId ? this.#managerHost : hostOf(context.peer);
+    const lanAddress = lanAddressOf({ description });
+    const source = lanAddress ? natNodeAddress(nodeId, lanAddress) : hostOf(context.peer);
+    const addr = nodeId === this.#managerId ? this.#managerHost : source;
     const ready = this.#statuses.node(nodeId, {
       state: NodeStatus_State.READY,
       message: "",
@@ -350,26 +354,10 @@ export class Dispatcher {
         ),
       networkBootstrapKeys: cluster.networkBootstrapKeys,
       RootCA: cluster.rootCa?.caCert ?? new Uint8Array(),
-      wireguard: this.#wireguardHosts(),
       pinned: this.#pinned.listFor(node, this.#store.view),
+      wireguard: this.#wireguard.current,
       removed: this.#removals.listFor(node.id),
     });
-  }
-
-  /** Cached, so that all sessions share one object until it changes. */
-  #wireguardHosts(): WireguardHosts {
-    const hosts = this.#wireguard ?? wireguardHosts(this.#store.view);
-    this.#wireguard = hosts;
-    return hosts;
-  }
-
-  /** Notifies all sessions if the hosts' WireGuard keys changed. */
-  #followWireguard(changes: StoreChange[]): void {
-    const before = this.#wireguard;
-    if (!before || !changes.some((change) => concernsWireguard(change, before))) return;
-    this.#wireguard = undefined;
-    if (equals(WireguardHostsSchema, before, this.#wireguardHosts())) this.#wireguard = before;
-    else this.#markAll();
   }
 
   async *#assignments(nodeId: string, sessionId: string, context: CallContext): AsyncIterable<AssignmentsMessage> {
@@ -425,7 +413,7 @@ export class Dispatcher {
   }
 
   #onCommit(changes: StoreChange[]): void {
-    this.#followWireguard(changes);
+    this.#wireguard.follow(changes);
     const informed = this.#removals.follow(changes);
     if (informed === "all") this.#markAll();
     else for (const nodeId of informed) for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();

@@ -12,12 +12,18 @@ import type { ObjectStore } from "../../../store/store.ts";
 import { staticAddressProblem } from "../../deciding/allocator/static-addresses.ts";
 import { isAllocated } from "../../deciding/allocator/drivers.ts";
 import { type Authorizer, anyNode } from "../../common/auth.ts";
+import { reachObstacle } from "../../../status/nat.ts";
 import { canEncrypt, requiredEncryptionOf, encryptionNames } from "../../deciding/overlay/encryption.ts";
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../../deciding/overlay/overlay-support.ts";
 import { checkAttachmentRequest } from "../../deciding/validation/reports.ts";
 import { WriteBudget } from "../../common/write-budget.ts";
 
 const MAX_ATTACHMENTS = 5_000;
+
+const reachObstacleTexts = {
+  nat: "is not encrypted with WireGuard, which a node behind NAT needs",
+  unreached: "spans hosts, and no manager has reached this node yet; see docker info",
+};
 
 const isAttachment = ({ spec }: Task): boolean => spec?.runtime.case === "attachment";
 
@@ -42,6 +48,11 @@ export function resourceHandlers(
         }
         const how = requiredEncryptionOf(network.spec);
         const node = tx.get("node", nodeId);
+        const unreachable = node && reachObstacle(node, network);
+        if (unreachable) {
+          const why = `network ${network.spec.annotations?.name} ${reachObstacleTexts[unreachable]}`;
+          throw new GrpcError(status.FAILED_PRECONDITION, why);
+        }
         if (how && node && !canEncrypt(node, how)) {
           const why = `network ${network.spec.annotations?.name} is encrypted: ${encryptionNames[how]} missing on this node`;
           // The node does not report the cause, so list both.
