@@ -1,5 +1,6 @@
 /** Chooses the hosts' addresses from what the probes observed. This file does no I/O. */
 
+import { WIREGUARD_PORT } from "../../base/net/port-probe.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";
 import type { HostSession } from "./session.ts";
 
@@ -19,6 +20,8 @@ export interface ProbePeer {
   readonly newPorts: readonly string[];
   /** The TCP ports that it serves already. */
   readonly servedPorts: readonly string[];
+  /** It gets no probe, and needs only the others' WireGuard port and the managers' port. */
+  readonly isBehindNat?: boolean;
 }
 
 export interface ProbeResults {
@@ -36,7 +39,16 @@ export interface AddressLayout {
 
 /** Paths between nodes that do not change are left to `doctor`. */
 export const isProbed = (from: ProbePeer, to: ProbePeer): boolean =>
-  from !== to && from.session !== undefined && from.newPorts.length + to.newPorts.length > 0;
+  from !== to &&
+  from.session !== undefined &&
+  !to.isBehindNat &&
+  (from.isBehindNat || from.newPorts.length + to.newPorts.length > 0);
+
+const isNeededBehindNat = (port: string): boolean =>
+  port === `${WIREGUARD_PORT}/udp` || (port.endsWith("/tcp") && port !== "7946/tcp");
+
+/** A home's hosts may have global IPv6 addresses, behind their router's firewall. */
+export const isPublicIpv4 = (address: string): boolean => !address.includes(":") && isPublicAddress(address);
 
 export const sshPortsOf = ({ session }: ProbePeer): string[] => (session ? [`${session.sshPort}/tcp`] : []);
 
@@ -52,14 +64,17 @@ export function chooseLayout(peers: readonly ProbePeer[], results: ProbeResults)
       const source = results.sourceOf(peer, anchor);
       return peer.addresses.find((address) => peer.addresses.length === 1 || address === source) ?? "";
     });
-    if (addresses.includes("") || new Set(addresses).size < addresses.length) return [];
+    const advertised = addresses.filter((_, index) => !peers[index]?.isBehindNat);
+    if (addresses.includes("") || new Set(advertised).size < advertised.length) return [];
     const paths = peers.flatMap((to, index) =>
       peers
         .filter((from) => isProbed(from, to))
         .map((from) => {
           const address = addresses[index] ?? "";
           const isOpen = (port: string) => results.reaches(from, to, address, port);
-          const needed = [...to.newPorts, ...to.servedPorts];
+          const needed = [...to.newPorts, ...to.servedPorts].filter(
+            (port) => !from.isBehindNat || isNeededBehindNat(port),
+          );
           const doubt = needed.some(isOpen) ? 0 : sshPortsOf(to).some(isOpen) ? 1 : 2;
           return { from: from.name, to: to.name, address, ports: needed.filter((port) => !isOpen(port)), doubt };
         }),
@@ -84,4 +99,27 @@ export function chooseLayout(peers: readonly ProbePeer[], results: ProbeResults)
       +a.isIpv6 - +b.isIpv6 ||
       a.blocked.length - b.blocked.length,
   )[0];
+}
+
+/**
+ * Returns the future nodes that have no public address, and that no peer with one can reach. There are none if `layout`
+ * connects all peers on one network.
+ */
+export function peersBehindNat<Peer extends ProbePeer>(
+  peers: readonly Peer[],
+  results: ProbeResults,
+  layout: AddressLayout | undefined,
+): Peer[] {
+  if (layout?.blocked.length === 0 && new Set(layout.addresses.map(isPublicAddress)).size === 1) return [];
+  const hubs = peers.filter(({ addresses }) => addresses.some(isPublicIpv4));
+  const isReached = (peer: Peer) =>
+    peer.addresses
+      .filter((address) => !address.includes(":") && !peer.vpnAddresses?.includes(address))
+      .some((address) =>
+        [...peer.newPorts, ...sshPortsOf(peer)].some((port) =>
+          hubs.some((hub) => results.reaches(hub, peer, address, port)),
+        ),
+      );
+  const isJoining = ({ newPorts }: Peer) => newPorts.includes("7946/udp");
+  return hubs.length === 0 ? [] : peers.filter((peer) => isJoining(peer) && !hubs.includes(peer) && !isReached(peer));
 }

@@ -89,18 +89,22 @@ function usesOf({ firewalls: { active, programs } }: FirewallHost): FirewallUse[
     .slice(0, 1);
 }
 
-/** `unlisted` has the names of the swarm's other nodes, whose firewalls are unknown. */
+/** `unlisted` has the names of the swarm's other nodes, whose firewalls are unknown. Hosts behind NAT need no rules. */
 export function firewallRules(
   hosts: readonly FirewallHost[],
   unlisted: readonly string[],
   addresses: readonly string[],
   dataPort: number,
+  hasNat = false,
 ): string {
-  const tcp = [MANAGER_PORT, 7946];
-  const udp = [dataPort, 7946, WIREGUARD_PORT];
+  const tcp = hasNat ? [7946] : [MANAGER_PORT, 7946];
+  const udp = hasNat ? [dataPort, 7946] : [dataPort, 7946, WIREGUARD_PORT];
+  const forNat = { tcp: [MANAGER_PORT], udp: [WIREGUARD_PORT], sources: [], isForAll: true };
   const rulesFor = ({ firewall, setup = [], caveat = firewallCaveats[firewall.kind] }: FirewallUse) => {
     const commands = firewallCommands(firewall, { tcp, udp, esp: true, sources: addresses, isExclusive: true });
-    const lines = [...setup, ...commands].map((line) => `  ${line}`);
+    const lines = [...setup, ...(hasNat ? firewallCommands(firewall, forNat) : []), ...commands].map(
+      (line) => `  ${line}`,
+    );
     return [`with ${firewall.kind}:`, ...lines, caveat].filter(Boolean).join("\n");
   };
   const entries = hosts.flatMap((host) => {
@@ -110,6 +114,7 @@ export function firewallRules(
   });
   return [
     `Admit only the swarm's hosts to TCP ${tcp}, UDP ${udp} and ESP, on every host and in your provider's firewall.`,
+    ...(hasNat ? [`For the nodes behind NAT, admit everyone to TCP ${MANAGER_PORT} and UDP ${WIREGUARD_PORT}.`] : []),
     ...Map.groupBy(entries, ({ text }) => text)
       .entries()
       .map(([text, group]) => `On ${group.map(({ name }) => name).join(", ")}, ${text}`),

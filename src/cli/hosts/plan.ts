@@ -25,6 +25,7 @@ export interface PlannedHost {
   readonly steps: readonly HostStep[];
   /** Empty until the probes have chosen one. */
   readonly address: string;
+  readonly isBehindNat?: boolean;
 }
 
 export interface SetupPlan {
@@ -67,17 +68,24 @@ function chosenAddresses(hosts: readonly SurveyedHost[], values: readonly string
   );
 }
 
+/** `foundBehindNat` has the hosts that are about to join, and that the probes did not reach. */
 export function planHosts(
   hosts: readonly SurveyedHost[],
   swarm: ExistingSwarm | undefined,
   flags: RoleFlags,
+  foundBehindNat: readonly SurveyedHost[] = [],
 ): PlannedHost[] {
+  const isBehindNat = (host: SurveyedHost) =>
+    foundBehindNat.includes(host) || swarm?.nodes.some((node) => node.isBehindNat && node.id === host.engine?.nodeId);
+  const reachable = hosts.filter((host) => !isBehindNat(host));
   const addresses = chosenAddresses(hosts, flags.advertiseAddr ?? []);
   const managers =
     flags.manager?.map((name) => hostNamed(hosts, "--manager", name)) ??
     (swarm
-      ? hosts.filter(({ name }) => swarm.pendingManagers.includes(name))
-      : hosts.slice(0, hosts.length >= 3 ? 3 : 1));
+      ? reachable.filter(({ name }) => swarm.pendingManagers.includes(name))
+      : reachable.slice(0, reachable.length >= 3 ? 3 : 1));
+  const unfit = managers.find(isBehindNat);
+  if (unfit) throw invalid(`--manager: ${unfit.name} is behind NAT, but a manager must be reachable by all nodes`);
   const founder = swarm ? undefined : managers[0];
   return [...new Set(founder ? [founder, ...hosts] : hosts)].map((host) => {
     const wasManager = swarm?.nodes.some(({ id, isManager }) => isManager && id === host.engine?.nodeId) ?? false;
@@ -87,7 +95,13 @@ export function planHosts(
     if (!isMember(host)) steps.push(host === founder ? "create swarm" : "join");
     if (managers.includes(host) && !wasManager && host !== founder) steps.push("promote");
     const address = (isMember(host) ? host.engine?.address : addresses.get(host)) ?? "";
-    return { host, isManager: wasManager || managers.includes(host), steps, address };
+    return {
+      host,
+      isManager: wasManager || managers.includes(host),
+      steps,
+      address,
+      ...(isBehindNat(host) && { isBehindNat: true }),
+    };
   });
 }
 
@@ -97,8 +111,14 @@ export const newPortsOf = ({ host, steps }: PlannedHost, swarm: ExistingSwarm | 
   ...(isMember(host) ? [] : swarmPorts(dataPortOf(swarm))),
 ];
 
-export const nodeAddresses = ({ swarm, hosts }: Pick<SetupPlan, "swarm" | "hosts">): string[] => [
-  ...new Set([...(swarm?.nodes ?? []), ...hosts].flatMap(({ address }) => canonicalIp(address) ?? [])),
+const nodesOf = ({ swarm, hosts }: Pick<SetupPlan, "swarm" | "hosts">) => [...(swarm?.nodes ?? []), ...hosts];
+
+export const hasNatNodes = (plan: Pick<SetupPlan, "swarm" | "hosts">): boolean =>
+  nodesOf(plan).some(({ isBehindNat }) => isBehindNat);
+
+/** The addresses at which nodes are reached. Those behind NAT have none. */
+export const nodeAddresses = (plan: Pick<SetupPlan, "swarm" | "hosts">): string[] => [
+  ...new Set(nodesOf(plan).flatMap(({ address, isBehindNat }) => (isBehindNat ? [] : (canonicalIp(address) ?? [])))),
 ];
 
 export const vpnOf = ({ host, address }: PlannedHost): VpnInterface | undefined =>
@@ -108,13 +128,17 @@ export const isOnEncryptingVpn = (hosts: readonly PlannedHost[]): boolean =>
   hosts.every((host) => vpnOf(host)?.protocol);
 
 export function firewallAdvice(plan: Pick<SetupPlan, "swarm" | "hosts">): string {
-  const hosts = plan.hosts.map(({ host }) => host);
-  const unlisted = plan.swarm?.nodes.filter(({ id }) => !hosts.some(({ engine }) => engine?.nodeId === id)) ?? [];
+  const hosts = plan.hosts.filter(({ isBehindNat }) => !isBehindNat).map(({ host }) => host);
+  const unlisted =
+    plan.swarm?.nodes.filter(
+      ({ id, isBehindNat }) => !isBehindNat && !hosts.some(({ engine }) => engine?.nodeId === id),
+    ) ?? [];
   return firewallRules(
     hosts,
     unlisted.map(({ name }) => name),
     nodeAddresses(plan),
     dataPortOf(plan.swarm),
+    hasNatNodes(plan),
   );
 }
 
@@ -129,6 +153,11 @@ function vpnNotes({ hosts, isVpnFallback }: SetupPlan): string[] {
     notes.push("Disable Tailscale's key expiry for these hosts: a node whose key expires loses the swarm.");
   return notes;
 }
+
+const NAT_NOTE =
+  `A node behind NAT needs no open port, but must reach TCP ${MANAGER_PORT} on the managers and UDP ${WIREGUARD_PORT} on all ` +
+  "other nodes that are not behind NAT. It cannot become a manager. Where it has no direct path to a node, a manager " +
+  "forwards their traffic, and sees its plaintext.";
 
 function encryptionNote(plan: SetupPlan): string {
   const { encryption, wireguardProblems = [] } = plan;
@@ -158,7 +187,10 @@ function planNotes(plan: SetupPlan): string[] {
     notes.push(
       `${managers} managers survive no more failures than ${managers - 1}, because a majority must be running.`,
     );
-  if (swarm && managers === 1 && swarm.nodes.length + taking("join").length >= 3)
+  const reachableNodes = [...(swarm?.nodes ?? []), ...hosts.filter(({ steps }) => steps.includes("join"))].filter(
+    ({ isBehindNat }) => !isBehindNat,
+  ).length;
+  if (swarm && managers === 1 && reachableNodes >= 3)
     notes.push(
       "The swarm keeps its only manager. Three would survive the loss of one; --manager HOST promotes a listed host.",
     );
@@ -170,7 +202,7 @@ function planNotes(plan: SetupPlan): string[] {
         "a supported release in /usr/local/bin; Skein then uses that.",
     );
   if (taking("create swarm", "join").length === 0) return notes;
-  notes.push(...vpnNotes(plan), encryptionNote(plan));
+  notes.push(...vpnNotes(plan), encryptionNote(plan), ...(hasNatNodes(plan) ? [NAT_NOTE] : []));
   if (nodeAddresses(plan).some(isPublicAddress)) notes.push(`No firewall is changed. ${firewallAdvice(plan)}`);
   return notes;
 }
@@ -182,7 +214,9 @@ export function setupPlanText(plan: SetupPlan): string {
     : "Swarm: a new one. To extend a swarm instead, list one of its hosts too, or use --context.";
   const rows = hosts.map((planned) => {
     const { host, isManager, address, steps } = planned;
-    const network = vpnOf(planned)?.device ?? (isPublicAddress(address) ? "public" : "private");
+    const network = planned.isBehindNat
+      ? "behind NAT"
+      : (vpnOf(planned)?.device ?? (isPublicAddress(address) ? "public" : "private"));
     const role = isManager ? "manager" : "worker";
     return [host.name, host.session.login, role, `${address} (${network})`, steps.join(", ") || "none"];
   });

@@ -5,7 +5,7 @@ import { splitHostPort } from "../../base/net/host-port.ts";
 import { isPublicAddress } from "../../base/policy/destinations.ts";
 import type { EngineFlags } from "../engine-selection.ts";
 import { writeStderr } from "../output.ts";
-import { chooseLayout, type ProbePeer } from "./addresses.ts";
+import { chooseLayout, isPublicIpv4, type ProbePeer, peersBehindNat } from "./addresses.ts";
 import {
   bridgeProblems,
   clockProblems,
@@ -65,7 +65,10 @@ export const obstaclesOf = (hosts: readonly SurveyedHost[], swarm: ExistingSwarm
 const servedPorts = (node: ListedNode | undefined): string[] =>
   node ? ["7946/tcp", ...(node.isReachable ? [`${splitHostPort(node.managerAddress)?.port}/tcp`] : [])] : [];
 
-/** The listed hosts and the other running nodes. One with a known address comes first, and so decides the network. */
+/**
+ * The listed hosts and the other running nodes. One with a known address comes first, and so decides the network. Hosts
+ * behind NAT come last, and take part only if they are about to join.
+ */
 async function peersOf(
   sessions: HostSessions,
   hosts: readonly PlannedHost[],
@@ -75,19 +78,30 @@ async function peersOf(
   const peers: (ProbePeer & { planned?: PlannedHost })[] = [];
   const login = swarm && managerLogin(swarm);
   for (const node of swarm?.nodes ?? []) {
-    if (!node.isReady || hosts.some(({ host }) => host.engine?.nodeId === node.id)) continue;
+    if (!node.isReady || node.isBehindNat || hosts.some(({ host }) => host.engine?.nodeId === node.id)) continue;
     const session = login && node.id === swarm?.managerId ? await sessions.open(login) : undefined;
     peers.push({ name: node.name, session, addresses: [node.address], newPorts: [], servedPorts: servedPorts(node) });
   }
-  for (const planned of hosts.toSorted((a, b) => +!a.address - +!b.address)) {
-    const { name, session, addresses, vpns, engine } = planned.host;
+  const rank = ({ address, isBehindNat }: PlannedHost) => (isBehindNat ? 2 : +!address);
+  for (const planned of hosts.toSorted((a, b) => rank(a) - rank(b))) {
+    const { name, session, vpns, engine } = planned.host;
+    const { isBehindNat = false } = planned;
+    if (isBehindNat && isMember(planned.host)) continue;
+    const needsPublic =
+      !isBehindNat && hosts.some((other) => other.isBehindNat) && planned.host.addresses.some(isPublicIpv4);
+    const addresses = needsPublic ? planned.host.addresses.filter(isPublicIpv4) : planned.host.addresses;
+    const newPorts = [
+      ...newPortsOf(planned, swarm),
+      ...(probesWireguard && !isMember(planned.host) ? [wireguardPort] : []),
+    ];
     peers.push({
       name,
       session,
       planned,
       addresses: planned.address ? [planned.address] : addresses,
       vpnAddresses: vpns.map(({ address }) => address),
-      newPorts: [...newPortsOf(planned, swarm), ...(probesWireguard && !isMember(planned.host) ? [wireguardPort] : [])],
+      isBehindNat,
+      newPorts: isBehindNat ? [] : newPorts,
       servedPorts: servedPorts(swarm?.nodes.find(({ id }) => id === engine?.nodeId)),
     });
   }
@@ -131,7 +145,20 @@ export async function planSetup(
       ? [`--encryption cannot change an existing swarm; run skein swarm encryption ${flags.encryption} first`]
       : []),
   ]);
-  const roles = planHosts(hosts, swarm, flags);
+  return await planNetwork(sessions, hosts, swarm, flags, pool);
+}
+
+/** Probes the hosts. If it finds some behind NAT, the roles and the needed ports change, so it starts again. */
+async function planNetwork(
+  sessions: HostSessions,
+  hosts: readonly SurveyedHost[],
+  swarm: ExistingSwarm | undefined,
+  flags: PreflightFlags,
+  pool: string,
+  behindNat: readonly SurveyedHost[] = [],
+): Promise<SetupPlan> {
+  const joining = hosts.filter((host) => !isMember(host));
+  const roles = planHosts(hosts, swarm, flags, behindNat);
   if (swarm && roles.every((planned) => newPortsOf(planned, swarm).length === 0))
     return { swarm, pool, hosts: roles, encryption: swarm.encryption };
   refuseProblems(
@@ -141,14 +168,21 @@ export async function planSetup(
         .map((port) => `another program uses the port ${port} of ${planned.host.name}; see ss -lnptu there`),
     ),
   );
-  const given = swarm?.encryption ?? flags.encryption ?? roles[0]?.host.defaultEncryption;
+  const chosen = swarm?.encryption ?? flags.encryption ?? roles[0]?.host.defaultEncryption;
+  const given = behindNat.length > 0 ? "wireguard" : chosen;
   const hostProblems = joining.flatMap(wireguardProblems);
   const probesWireguard = given !== "none" && !joining.some(({ usedPorts }) => usedPorts.includes(wireguardPort));
   const peers = await peersOf(sessions, roles, swarm, probesWireguard);
-  const layout = chooseLayout(peers, await probePeers(peers));
-  const otherAddresses = "give each host's address with --advertise-addr HOST=ADDRESS";
+  const results = await probePeers(peers);
+  const layout = chooseLayout(peers, results);
+  const unreached = peersBehindNat(peers, results, layout).flatMap(({ planned }) => planned?.host ?? []);
+  if (unreached.length > 0 && given !== "none")
+    return await planNetwork(sessions, hosts, swarm, flags, pool, [...behindNat, ...unreached]);
+  const natRemedy = swarm ? "run skein swarm encryption wireguard first" : "use --encryption wireguard";
+  const otherAddresses = `give each host's address with --advertise-addr HOST=ADDRESS${unreached.length > 0 ? `. For a worker that shares its public address, ${natRemedy}` : ""}`;
   if (!layout) refuseProblems([`the hosts have no distinct addresses on a common network; ${otherAddresses}`]);
-  const addressOf = (role: PlannedHost) => layout?.addresses[peers.findIndex(({ planned }) => planned === role)] ?? "";
+  const addressOf = (role: PlannedHost) =>
+    layout?.addresses[peers.findIndex(({ planned }) => planned === role)] ?? role.address;
   const plan = { swarm, pool, hosts: roles.map((role) => ({ ...role, address: addressOf(role) })) };
   const blockedOn = (isWanted: (port: string) => boolean) =>
     (layout?.blocked ?? []).flatMap(({ from, to, address, ports }) =>

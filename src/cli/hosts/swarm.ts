@@ -10,6 +10,7 @@ import { pollUntil, retryOnError } from "../../base/time/repeat.ts";
 import { isGeneratedRoot } from "../../swarm/ca/certificates.ts";
 import { outdatedNodeRefusal } from "../../swarm/specs/oldest-version.ts";
 import { schemaPlugin } from "../../swarm/specs/schema-version.ts";
+import { NAT_PLUGIN_TYPE } from "../../swarm/status/nat.ts";
 
 /** A label of the swarm: the host names that its first `hosts add` has yet to promote, so that a second run finishes. */
 export const PENDING_MANAGERS = "skein-hosts.pending-managers";
@@ -89,6 +90,7 @@ export async function listNodes(manager: EngineAddress) {
     schemaVersion: Number(node.Description.Engine.Plugins.find(({ Type }) => Type === schemaPlugin.type)?.Name) || 0,
     address: splitHostPort(ManagerStatus.Addr)?.host || Status.Addr,
     managerAddress: ManagerStatus.Addr,
+    isBehindNat: node.Description.Engine.Plugins.some(({ Type }) => Type === NAT_PLUGIN_TYPE),
     isManager: node.Spec.Role === "manager",
     /** It is a member of the managers' store. That begins after a promotion, and ends after a demotion. */
     isMember: ManagerStatus.Addr !== "",
