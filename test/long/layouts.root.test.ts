@@ -7,7 +7,8 @@ import { tmpdir } from "node:os";
 import { after, before, test } from "node:test";
 import type { NetNs } from "../../src/kernel/types.ts";
 import { debianLatest } from "../support/debian-latest.ts";
-import { doctorReport } from "../support/doctor.ts";
+import { doctorReport, dropOnInput } from "../support/doctor.ts";
+import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { enter, Internet, publicIp, shellIn } from "../support/internet.ts";
 import { TestLab } from "../support/lab.ts";
 import { eventually } from "../support/wait.ts";
@@ -30,6 +31,11 @@ const join = (...args: string[]) => joinAt(publicIp(11), ...args);
 /** The only task is on b, so a response from a has crossed the overlay. */
 const serves = (url = `${publicIp(11)}:8080`) =>
   eventually(`${url} responds`, () => shellIn(net.core, `curl --noproxy '*' -fsm2 ${url}`));
+
+const waitsForProbe = () =>
+  eventually("the task waits", async () =>
+    (await lab.ok("a", "service", "ps", "--no-trunc", "web")).includes("no manager has reached 1 node"),
+  );
 
 async function leave() {
   const id = await info("b", ".Swarm.NodeID");
@@ -87,7 +93,7 @@ test("a node that reaches another on a private network keeps its private address
     `ip link add side up type veth peer name side netns ${lab.host("b").netns}; ip route add 10.239.13.2 dev side`,
   );
   await shellIn(b, "ip link set side up; ip addr add 10.239.13.2/32 dev side; ip route add 10.239.12.2 dev side");
-  await join();
+  await assert.rejects(join(), /joined the swarm, but gets no task on an overlay network/);
   assert.equal(await info("b", ".Swarm.NodeAddr"), PRIVATE);
   await shellIn(a, "ip link del side");
 });
@@ -101,11 +107,11 @@ test("a manager that advertises its private address is named", async () => {
 });
 
 test("an explicit address is reported and kept, until a join with a valid token gives one that works", async () => {
-  await join("--advertise-addr", PRIVATE);
+  await assert.rejects(join("--advertise-addr", PRIVATE), /repeat this command with --advertise-addr 203\.0\.113\.12/);
   const expected = /10\.239\.11\.2, but does at 203\.0\.113\.12.*--advertise-addr 203\.0\.113\.12/;
   await eventually("docker info warns", async () => assert.match(await info("b", ".Warnings"), expected) ?? true);
   await assertFinding("address-wrong", expected);
-  const task = await eventually("the task runs", async () => (await lab.ok("b", "ps", "-q")) || false);
+  await waitsForProbe();
   const id = await info("b", ".Swarm.NodeID");
   const wrong = (await lab.ok("a", "swarm", "join-token", "-q", "worker")).replace(/.$/, (last) =>
     last === "a" ? "b" : "a",
@@ -114,7 +120,7 @@ test("an explicit address is reported and kept, until a join with a valid token 
     await assert.rejects(join("--advertise-addr", ...args), /already part of a swarm/);
   await join("--advertise-addr", publicIp(12));
   await serves();
-  assert.deepEqual([await info("b", ".Swarm.NodeID"), await lab.ok("b", "ps", "-q")], [id, task]);
+  assert.equal(await info("b", ".Swarm.NodeID"), id);
   assert.doesNotMatch(await info("b", ".Warnings"), /advertised/);
   await leave();
 });
@@ -143,7 +149,11 @@ test("HAProxy serves while one node's port is unreachable", async () => {
 
 test("behind a masquerading router the node reports both addresses, and works over a VPN", async () => {
   await net.connect(b, PRIVATE, await net.site("10.239.11.1", publicIp(4)));
-  await join();
+  await assert.rejects(
+    join(),
+    /come from 203\.0\.113\.4, so it seems to be behind NAT.*skein swarm encryption wireguard/,
+  );
+  await waitsForProbe();
   await assertFinding("address-unreachable", /10\.239\.11\.2, nor at 203\.0\.113\.4.*VPN/);
   const tunnel = ["--dev", "vpn0", "--dev-type", "tun", "--tun-mtu", "1380", "--topology", "subnet", "--ping", "1"];
   await using _a = start(a, "openvpn", ...tunnel, "--ifconfig", "10.239.14.1", "255.255.255.0");
@@ -164,10 +174,30 @@ test("behind a masquerading router the node reports both addresses, and works ov
   await leave();
 });
 
-test("keepalived's address serves the mesh from either node", async () => {
+test("a new node gets its tasks once a firewall lets the probe pass, and keeps them when it closes again", async () => {
   await net.connect(a, publicIp(21));
   await net.connect(b, publicIp(22));
   await lab.ok("a", "swarm", "init", "--force-new-cluster");
+  {
+    await using _ = await dropOnInput(lab, "b", "tcp dport 7946");
+    await assert.rejects(joinAt(publicIp(21)), /Allow TCP and UDP port 7946/);
+    await killDaemon(lab, "b");
+    await ensureDaemon(lab, "b");
+    await eventually("docker info warns", async () => /gets no task on an overlay/.test(await info("b", ".Warnings")));
+    await waitsForProbe();
+  }
+  await serves(`${publicIp(21)}:8080`);
+  const task = await lab.ok("b", "ps", "-q");
+  await using _ = await dropOnInput(lab, "b", "tcp dport 7946");
+  await killDaemon(lab, "b");
+  await ensureDaemon(lab, "b");
+  await lab.ok("a", "service", "scale", "web=2");
+  assert.ok((await lab.ok("b", "ps", "-q")).includes(task));
+  await lab.ok("a", "service", "scale", "--detach", "web=1");
+  await leave();
+});
+
+test("keepalived's address serves the mesh from either node", async () => {
   await joinAt(publicIp(21));
   const keepalived = (ns: NetNs) =>
     start(

@@ -55,19 +55,29 @@ after(async () => {
   rmSync(dir, { recursive: true, force: true });
 });
 
-test("a host is refused while the port is blocked at either end, also by a stateful firewall, and leaves no node", async () => {
-  for (const [host, ends] of [
-    ["worker-1", /from the manager \(\S+\) to this host \(\S+\)\. Allow/],
-    ["manager", /blocked from this host \(\S+\) to the manager \(\S+\)\. Allow/],
+test("a host is refused while the port is blocked at either end, and leaves no node", async () => {
+  for (const [host, rule, ends] of [
+    ["worker-1", "udp dport 51872", /from the manager \(\S+\) to this host \(\S+\)\. Allow/],
+    ["manager", "udp dport 51872 ct state new", /blocked from this host \(\S+\) to the manager \(\S+\)\. Allow/],
   ] as const) {
-    await using _ = await dropOnInput(lab, host, "udp dport 51872 ct state new");
+    await using _ = await dropOnInput(lab, host, rule);
     const { code, stderr } = await tryJoin("worker-1");
     assert.notEqual(code, 0);
     assert.match(stderr, /UDP port 51872 is blocked/);
     assert.match(stderr, ends);
   }
   assert.equal(await docker("node", "ls", "--format", "{{.Hostname}}"), "manager");
+});
+
+test("a host whose firewall passes only replies joins as a node behind NAT", async () => {
+  await using _ = await dropOnInput(lab, "worker-1", "ct state new");
   assert.equal((await tryJoin("worker-1")).stderr, "");
+  await eventually("gossip passes", async () =>
+    (await docker("network", "inspect", "-f", "{{.Peers}}", "ingress")).includes(
+      await docker("node", "inspect", "-f", "{{.Status.Addr}}", "worker-1"),
+    ),
+  );
+  assert.match((await lab.try("manager", "node", "promote", "worker-1")).stderr, /behind NAT or a firewall/);
 });
 
 test("a host that has left can join again at once", async () => {
