@@ -217,7 +217,10 @@ test("a node that joins behind a firewall has all of its blocked ports named in 
   await manager("node", "rm", "--force", "worker-1");
   {
     await using _ = await dropOnInput(lab, "worker-1", "th dport { 7946, 4789 }", "tcp sport 7946");
-    await lab.joinSwarm("worker-1", "--token", token, `${address("manager")}:2377`);
+    await assert.rejects(
+      lab.joinSwarm("worker-1", "--token", token, `${address("manager")}:2377`),
+      /joined the swarm, but gets no task on an overlay network.*Allow TCP and UDP port 7946/,
+    );
     const { texts, checks } = await doctorReport(lab, "manager");
     for (const port of ["TCP port 7946", "UDP port 7946", "UDP port 4789"])
       assert.match(texts.join("\n"), new RegExp(`${port} is not reachable .*worker-1`));

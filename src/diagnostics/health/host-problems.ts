@@ -48,14 +48,18 @@ function membershipProblems({ error, state, warning }: LocalNode): HostProblem[]
 function addressProblems({ nodeAddr, unreachable, isUnreached }: LocalNode): HostProblem[] {
   if (!unreachable) return [];
   const { seen, reachesSeen } = unreachable;
-  const effect = isUnreached ? "this node gets no task on an overlay network, because " : "";
-  const fault = `${effect}a manager cannot reach this node at its advertised address ${nodeAddr}`;
+  const what = "this node gets no task on an overlay network, because no manager has reached its TCP port 7946 yet";
+  const waiting = isUnreached ? [problem("node-unreached", { what })] : [];
+  // The address is right, so the checks of the ports find the cause.
+  if (seen === nodeAddr) return waiting;
+  const fault = `a manager cannot reach this node at its advertised address ${nodeAddr}`;
   return [
     reachesSeen
       ? problem("address-wrong", { what: `${fault}, but does at ${seen}`, seen })
       : problem("address-unreachable", {
-          what: `${fault}${seen === nodeAddr ? "" : `, nor at ${seen}, from which its connections come`} (TCP port 7946 was tried)`,
+          what: `${fault}, nor at ${seen}, from which its connections come (TCP port 7946 was tried)`,
         }),
+    ...waiting,
   ];
 }
 

@@ -40,6 +40,11 @@ export const trackedKinds = {
     "bad",
     `If the advertised address is right, route it and allow the swarm's ports. Otherwise ${REJOIN} with an \`--advertise-addr\` that all nodes reach. Behind NAT, that takes a one-to-one mapping or a VPN, or else join it as a worker to a swarm that encrypts with WireGuard.`,
   ),
+  "node-unreached": kind(
+    "nodes",
+    "bad",
+    "Correct its address, or allow the swarm's ports between all nodes. It then gets such tasks within seconds.",
+  ),
   "node-down": kind("nodes", "bad", ABSENT_NODE),
   "node-inactive": kind(
     "nodes",

@@ -21,7 +21,7 @@ export const safeChecks = new Set<unknown>([
 /** The other problems that Skein describes in a sentence of its own, which quotes no error and no spec. */
 const safeCodes = new RegExp(
   `^(?:${[
-    "node-(?:down|inactive|duplicate|unfit)|manager-unreachable|managers-even|swarm-locked|address-(?:wrong|unreachable)",
+    "node-(?:down|inactive|duplicate|unfit|unreached)|manager-unreachable|managers-even|swarm-locked|address-(?:wrong|unreachable)",
     "conntrack-full|container-memory|host-memory|vxlan-\\w+|policy-unenforced|alert-undelivered|https-proxy-\\w+",
     "volume-(?:claim-unproven|superseded|cloned)|apparmor-missing|setting-needs-restart|bridge-(?:in-use|outside-pools)",
   ].join("|")})$`,
