@@ -161,6 +161,8 @@ export function reviewVariables(
   for (const [name, value] of Object.values(project.services).flatMap(({ environment }) => Object.entries(environment)))
     if (value === undefined) use(name, false);
     else if (value === values.get(name)) use(name, true);
+  for (const { environment } of [project.secrets, project.configs].flatMap((contents) => Object.values(contents)))
+    if (environment) use(environment, true);
 
   const lost = Object.entries(last.origins).filter(([name, origin]) => {
     const isFileMissing = origin !== "" && !files.some((file) => file.origin === origin);

@@ -200,6 +200,17 @@ test("other values from another file are refused while the last release's file i
   assert.equal(await switched(), "", "the last release had its variables from the environment");
 });
 
+test("a variable that only fills a secret counts as another file's value too", async () => {
+  using project = new Project({
+    "compose.yaml": compose({ secrets: ["key"] }, { secrets: { key: { environment: "KEY" } } }),
+    ".env": "KEY=production",
+    "staging.env": "KEY=staging",
+  });
+  await project.deploy();
+  const { loaded } = await project.read({ envFile: [join(project.directory, "staging.env")] });
+  assert.match(reviewVariables(loaded, project.record).switched ?? "", /values for KEY from staging\.env/);
+});
+
 test("a project is named after its directory only if nothing else names it", async () => {
   using project = new Project({ "compose.yaml": compose({}), "named.env": "COMPOSE_PROJECT_NAME=shop" });
   const isNamedByDirectory = async (flags: ComposeFlags = {}) => {
