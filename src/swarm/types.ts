@@ -432,7 +432,7 @@ export interface ControlApi {
 
   tasks(): Task[];
   task(id: string): Task | undefined;
-  /** Those of the tasks whose successor in a failover has been told to start. */
+  /** Those of the tasks that a failover has given up, unless their node returns. */
   failedOver(tasks: readonly Task[]): Task[];
   removeTask(id: string): RemoveResult;
   /** Starts the moves that `previewRebalance` returns. */

@@ -78,12 +78,15 @@ async function verify(name: Name, replacing?: string): Promise<string> {
   return id;
 }
 
-async function survives(outcome: "kept" | "replaced", fault: () => Promise<unknown>): Promise<void> {
+async function survives(outcome: "kept" | "replaced" | "kept if pinned", fault: () => Promise<unknown>): Promise<void> {
   const old = await containers();
   await fault();
   await eventually("the worker is ready", async () => (await nodeState()) === "ready");
-  const now = await each((name) => verify(name, outcome === "replaced" ? old[names.indexOf(name)] : undefined));
-  if (outcome === "kept") assert.deepEqual(now, old);
+  await each(async (name) => {
+    const before = old[names.indexOf(name)];
+    if (outcome === "replaced" || (outcome === "kept if pinned" && name !== "staying")) await verify(name, before);
+    else assert.equal(await verify(name), before);
+  });
 }
 
 async function unplugged(meanwhile: () => Promise<unknown>): Promise<void> {
@@ -182,14 +185,14 @@ for (const seconds of isLong ? [1, 3, 10] : [10]) {
 test("a host that is frozen for 4 s keeps its servers", longOnly, () => survives("kept", () => frozen(4_000)));
 
 test("a link cut of 60 s", longOnly, () =>
-  survives("replaced", () => unplugged(() => hold("the length of the fault", 60_000))),
+  survives("kept if pinned", () => unplugged(() => hold("the length of the fault", 60_000))),
 );
 
-test("a host that is frozen for 40 s", longOnly, () => survives("replaced", () => frozen(40_000)));
+test("a host that is frozen for 40 s", longOnly, () => survives("kept if pinned", () => frozen(40_000)));
 
-test("a node that returns just after its tasks were replaced stops the old servers first", async () => {
+test("a node that returns just after its tasks were given up keeps the pinned server, and stops the other first", async () => {
   await update("--label-add", "skein.failover.delay=0s");
-  await survives("replaced", () =>
+  await survives("kept if pinned", () =>
     unplugged(async () => {
       await shows("constrained", /no suitable node/);
       await shows("staying", /waiting for node worker-1, which has volume staying/);

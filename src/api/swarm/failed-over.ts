@@ -8,7 +8,7 @@ import { isLost } from "../../swarm/manager/common/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 
 /**
- * Shows a task's desired state as shutdown once its replacement is starting. Reverse proxies that read the task list
+ * Shows a task's desired state as shutdown once its replacement is starting, or waits for that node. Reverse proxies that read the task list
  * would otherwise keep sending requests to it.
  */
 export function asListed(tasks: Task[], control: Pick<ControlApi, "node" | "failedOver">): Task[] {

@@ -14,7 +14,7 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
-import { isStateful, lacksAddresses, RETURN_MS } from "./specs.ts";
+import { differsFromSpec, isStateful, lacksAddresses, RETURN_MS, runsAtItsData } from "./specs.ts";
 
 const hasOtherCause = (swarm: Observer, task: Task): boolean =>
   isRebalanced(task) ||
@@ -39,8 +39,20 @@ export const silentNodesKeepTheirTasks: Invariant = (swarm, fail) =>
       fail(`${taskName(task)} is stopped although its node may still return`);
   });
 
+/** However long a node is down, its pinned task is not stopped for a replacement that could only wait for that node. */
+export const pinnedTasksAwaitTheirNode: Invariant = (swarm, fail) =>
+  swarm.onTask((task, old) => {
+    if (!old || !isUp(old) || task.desiredState !== TaskState.SHUTDOWN || task.jobIteration) return;
+    const wasDown = swarm.recentNodes(task.nodeId).some((node) => node && isDown(node));
+    if (!wasDown || !runsAtItsData(swarm, task) || hasOtherCause(swarm, task)) return;
+    if (!swarm.recentServices(task.serviceId).some((service) => differsFromSpec(task, service)))
+      fail(`${taskName(task)} is stopped although its slot only waits for ${task.nodeId}`);
+  });
+
 export const aReturnCancelsTheFailover = neverOverdue((swarm, task) => {
   if (!isUp(task) || task.jobIteration || !swarm.isAvailable(task.nodeId, 0)) return false;
+  // The node must first have reconnected, and reported whether a pinned task has survived.
+  if (runsAtItsData(swarm, task) && !(swarm.isCalm() && swarm.isAvailable(task.nodeId))) return false;
   const successor = swarm.neighboursOf(task).after.find((one) => isLive(one) && swarm.view.get("task", one.id));
   if (!successor || !isSameVersion(task, successor) || hasOtherCause(swarm, task)) return false;
   return `${taskName(successor)} is kept beside ${taskName(task)}`;

@@ -31,6 +31,7 @@ import {
   mountSourcesOf,
   neverRestarts,
   RETURN_MS,
+  runsAtItsData,
   restartDelayOf,
   STOP_WAIT_MS,
 } from "./specs.ts";
@@ -123,6 +124,9 @@ export const failoversAndDrainsEndInTime = neverOverdue((swarm, task, service) =
     !swarm.intentOf(task).definition.mode && !neverRestarts(task) && swarm.neighboursOf(task).after.length === 0;
   // Docker doubles its timeout after an election.
   const delayMs = Math.max(needsSuccessor ? 0 : 2 * RETURN_MS, failoverDelayOf(swarm, task, service, hasOtherNode));
-  if (!isDown(node) || elapsed(isDown) <= delayMs) return false;
+  if (!node || !isDown(node) || elapsed(isDown) <= delayMs) return false;
+  // Its successor only waits for that node. See `pinnedTasksAwaitTheirNode`.
+  if (runsAtItsData(swarm, task) && swarm.neighboursOf(task).after.some((one) => isLive(one) && !isPlaced(one)))
+    return false;
   return `${taskName(task)} is kept on ${task.nodeId} beyond its failover delay`;
 });

@@ -141,6 +141,15 @@ export const meetsConstraints = (spec: TaskSpec | undefined, node: Node | undefi
 export const pinsOf = (swarm: Observer, task: Task): VolumePin[] =>
   swarm.pins.filter(({ serviceName, slot }) => serviceName === task.serviceAnnotations?.name && slot === task.slot);
 
+/** Whether the task runs on the node that has its slot's pinned data, so that no other node could replace it. */
+export const runsAtItsData = (swarm: Observer, task: Task): boolean =>
+  task.status?.state === TaskState.RUNNING &&
+  !neverRestarts(task) &&
+  pinsOf(swarm, task).some(
+    ({ source, nodeId, provisional }) =>
+      nodeId === task.nodeId && !provisional && mountSourcesOf(task).includes(source),
+  );
+
 /** The volume moves and backup jobs that the leader may have seen. */
 export const recentMoves = (swarm: Observer, since = swarm.decidedSince): VolumeMove[] =>
   swarm.volumeMoves.since("", since).flatMap((moves) => moves ?? []);

@@ -225,4 +225,12 @@ export const failovers: Record<string, Scenario> = {
       { fault: "slow store", seconds: 45 },
     ],
   },
+  "a pinned task outlasts a long outage of its daemon, and an election": {
+    seed: 1,
+    stack: { a: { mount: "volume" } },
+    steps: [
+      { fault: "daemon restart", host: "a", seconds: 90, wait: 45 },
+      { fault: "leader change", wait: 60 },
+    ],
+  },
 };

@@ -39,6 +39,31 @@ script(
   },
 );
 
+for (const fault of ["daemon restart", "partition"] as const) {
+  script(`a database that serves through a long ${fault} is not restarted`, { a: database }, async (world) => {
+    const [host, containers] = [world.homeOf("a"), world.containerIds];
+    await world.play({ fault, host, seconds: 90, wait: 80 });
+    assert.match(world.shown("a"), new RegExp(`^waiting for node ${host}`));
+    await world.cluster.time.advanceAsync(60_000);
+    assert.deepEqual([world.containerIds, world.tasksOf("a").length], [containers, 1]);
+  });
+}
+
+script(
+  "a database that did not survive an outage is replaced by the task that has waited",
+  { a: database },
+  async (world) => {
+    await world.play({ fault: "power loss", host: world.homeOf("a"), seconds: 90, wait: 80 });
+    const waiting = world.tasksOf("a").flatMap((task) => (task.nodeId === "" ? task.id : []));
+    await world.cluster.time.advanceAsync(60_000);
+    assert.deepEqual(
+      world.tasksOf("a").flatMap((task) => (isUp(task) ? task.id : [])),
+      waiting,
+    );
+    assert.equal(waiting.length, 1);
+  },
+);
+
 const coverage: [Definition, boolean][] = [
   [{ mount: "volume per slot" }, true],
   [{ mount: "volume", stay: false }, false],

@@ -12,6 +12,8 @@ export interface SlotVolumes {
   cannotFollowData(task: Task): boolean;
   /** Whether the task's slot was released from its data while the spec has a constraint that the task lacks. */
   isReleasedForUpdate(task: Task): boolean;
+  /** Whether the task's slot can run only on the task's node, because its data is there. */
+  isBoundToNode(task: Task): boolean;
   /** The slots that are filled before the others, and removed after them. */
   precedingSlots(): readonly bigint[];
 }

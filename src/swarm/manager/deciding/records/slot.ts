@@ -30,7 +30,7 @@ import { memoize } from "../../../../base/collections/memo.ts";
 import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { isStateful } from "../../../volumes/storage.ts";
-import { byAge, isDesiredRunning, isGlobal, isOnNode, isOver, slotOf } from "../../common/tasks.ts";
+import { byAge, isDesiredRunning, isGlobal, isOnNode, isOver, isRefused, slotOf } from "../../common/tasks.ts";
 
 /** Identifies a slot within its service. Unlike `slotOf`, it also suits a job, whose slots count from 0. */
 export const placeKey = ({ slot, nodeId }: Pick<Task, "slot" | "nodeId">, service: Service): string =>
@@ -48,9 +48,13 @@ export function replacementOf(task: Task, view: Reader): Replacement | undefined
   return replacement?.currentId === task.id ? replacement : undefined;
 }
 
+/** Whether a failover's successor is starting, or can only wait for the node of a stateful task. */
 export function hasFailedOver(task: Task, view: Reader): boolean {
   const { cause, successorId = "" } = replacementOf(task, view) ?? {};
-  return cause === Replacement_Cause.FAILOVER && view.get("task", successorId)?.desiredState === TaskState.RUNNING;
+  const successor = cause === Replacement_Cause.FAILOVER && view.get("task", successorId);
+  return Boolean(
+    successor && (successor.desiredState === TaskState.RUNNING || (isStateful(task) && isRefused(successor))),
+  );
 }
 
 export const isFinishedTask = (task: Task): boolean => !isDesiredRunning(task) && !isOnNode(task);

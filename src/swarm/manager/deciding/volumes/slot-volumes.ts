@@ -2,12 +2,14 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../../store/memory.ts";
 import { stays } from "../records/pinned.ts";
+import { stateOfPin } from "../records/volume.ts";
 import type { SlotVolumes } from "../plan/slot-volumes.ts";
 import {
   cannotFollowData,
   constraintsWithData,
   dataWaitText,
   isReleasedForUpdate,
+  mountedPins,
   pinInputs,
 } from "./pins/excluded-data.ts";
 import { blockedUpdateWait } from "./placement/blocked-updates.ts";
@@ -22,6 +24,9 @@ export function slotVolumes(service: Service, view: Reader): SlotVolumes {
     blockedWait: (task) => blockedUpdateWait(task, service, view),
     cannotFollowData: (task) => cannotFollowData(task, inputs),
     isReleasedForUpdate: (task) => isReleasedForUpdate(task, inputs),
+    isBoundToNode: (task) =>
+      stays(service) &&
+      mountedPins(task.slot, inputs).some((pin) => pin.nodeId === task.nodeId && stateOfPin(pin) === "bound"),
     precedingSlots: () => (stays(service) ? precedingSlots(service, view) : []),
   };
 }

@@ -10,8 +10,8 @@ import { labelValue } from "../../../../../base/labels/values.ts";
 import { isStateful } from "../../../../volumes/storage.ts";
 import { durationMs, RESTART_DELAY_MS, timestampMs } from "../../../common/defaults.ts";
 import { constraintsOf, meets } from "../../records/constraints.ts";
-import { isDrained, isGlobal, isInvalid, isLost, isOnNode } from "../../../common/tasks.ts";
-import { hasPassed, type OrchestratorInputs } from "../inputs.ts";
+import { isDrained, isGlobal, isInvalid, isLost, isOnNode, stateOf } from "../../../common/tasks.ts";
+import { hasPassed, hasWorkedFor, type OrchestratorInputs } from "../inputs.ts";
 import { neverRestarts } from "../../records/restarts.ts";
 
 /** Docker marks a node as down after three heartbeat periods of 5 s. */
@@ -70,6 +70,20 @@ export function isInReturnWindow(task: Task, world: OrchestratorInputs): boolean
   return couldContinue(task, node) && !hasPassed(downSince(node, world) + node.returnWindowMs, world);
 }
 
-/** Whether a task that is kept in its node's return window needs a successor. */
-export const isFailingOver = (task: Task, world: OrchestratorInputs): boolean =>
-  isInReturnWindow(task, world) && !awaitsNode(task, world) && !isGlobal(world.service) && !neverRestarts(task);
+/** Whether the task was last known to run, and its slot can run on no other node. */
+const runsAtItsData = (task: Task, world: OrchestratorInputs): boolean =>
+  stateOf(task) === TaskState.RUNNING && !neverRestarts(task) && world.volumes.isBoundToNode(task);
+
+/** Whether a replacement could only wait for the task's node, on which the task may still be serving. */
+export const awaitsItsData = (task: Task, world: OrchestratorInputs): boolean =>
+  couldContinue(task, world.node(task.nodeId)) && runsAtItsData(task, world);
+
+/**
+ * Whether a task that is kept although its node went down needs a successor. A pinned one keeps it until the node has
+ * reported, so that a task that did not survive is replaced at once, without the restart policy.
+ */
+export function isFailingOver(task: Task, hasSuccessor: boolean, world: OrchestratorInputs): boolean {
+  if (hasSuccessor && runsAtItsData(task, world) && !hasWorkedFor(task, 0, world)) return true;
+  const isKept = couldContinue(task, world.node(task.nodeId)) && !awaitsNode(task, world);
+  return isKept && !isGlobal(world.service) && !neverRestarts(task);
+}

@@ -7,7 +7,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf, byAge } from "../../../common/tasks.ts";
 import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
 import { standingInDrain } from "../moves/drain.ts";
-import { isFailingOver, isInReturnWindow } from "../moves/failover.ts";
+import { awaitsItsData, isFailingOver, isInReturnWindow } from "../moves/failover.ts";
 import { neverRestarts, hasExitedByItself, shouldRestart } from "../../records/restarts.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { reasonToCancelMove } from "../moves/move-cancellation.ts";
@@ -27,7 +27,7 @@ export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf
   const stops: OwnStop[] = [];
   for (const task of history.tasks.filter(isDesiredRunning)) {
     const stop = stopOf(task, world);
-    if (!stop || (stop.reason === "failover" && live.length === 0 && isInReturnWindow(task, world))) live.push(task);
+    if (!stop || (stop.reason === "failover" && live.length === 0 && mayReturn(task, world))) live.push(task);
     else stops.push(stop);
   }
   const roles = rolesAmong(live, world);
@@ -39,8 +39,8 @@ export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf
   const wasFailover = replacement?.cause === FAILOVER;
   // Once its successor runs, a failover is completed even if the node has returned.
   const failsOver = candidate
-    ? wasFailover && (isFailingOver(current, world) || isUp(candidate, world))
-    : isFailingOver(current, world);
+    ? wasFailover && (isFailingOver(current, true, world) || isUp(candidate, world))
+    : isFailingOver(current, false, world);
   const state = failsOver
     ? readFailover({ current, candidate, restart }, world)
     : readPaced(wasFailover ? { current } : { current, candidate, restart }, history, world);
@@ -54,6 +54,10 @@ export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf
   const slot = { ...history, ...state, current, stops: all.map(marked) };
   return { ...slot, ...readWaits(slot, world) };
 }
+
+/** Whether a task is kept on a node that is down. One that an update would replace anyway must not hold that update up. */
+const mayReturn = (task: Task, world: OrchestratorInputs): boolean =>
+  isInReturnWindow(task, world) || (awaitsItsData(task, world) && updateOf(task, world) !== "due");
 
 interface Roles {
   readonly current: Task;

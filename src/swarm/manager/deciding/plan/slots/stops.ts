@@ -10,6 +10,7 @@ import { JobRun_State, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Transaction } from "../../../../store/transaction.ts";
 import { accessOf, explicitTimeoutMs, LIVE_JOB_TIMED_OUT, stopsVolumeUsers } from "../../../../volumes/access.ts";
+import { isStateful } from "../../../../volumes/storage.ts";
 import { isOfCurrentRun, recordOf, INTERRUPTED_BY_UPDATE } from "../../jobs/record.ts";
 import { isGlobal, isInvalid, isLost, isOnNode, isOver, isRefused, stateOf } from "../../../common/tasks.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
@@ -91,6 +92,8 @@ export function handoverStop(slot: OccupiedSlot, world: OrchestratorInputs): Tas
   const { current, successor, cause } = slot;
   if (!successor || !hasReached(successor, handoverOf(cause, current, world.service).state, world)) return undefined;
   if (overlapsInTrial(slot, world)) return undefined;
+  // The node has returned. A successor that is only prepared there replaces no task that still runs.
+  if (cause === "failover" && successor.nodeId === current.nodeId && isStateful(current)) return undefined;
   return { task: current, reason: cause ?? "superseded", isHandover: true };
 }
 

@@ -193,25 +193,22 @@ test("a move away from a local volume is previewed and reported once; other move
   assert.deepEqual(events, [{ name: "db", task: `db.1.${world.task(db).id}`, warning }]);
 });
 
-test("stay: the task is pending while its node is down, and starts there after the old one has stopped", async (t) => {
+test("stay: a replacement is pending while the node is down, and is cancelled if the old task still runs", async (t) => {
   const world = await swarm(t);
   const db = await world.deploy({ labels: STAY });
-  const { nodeId } = world.task(db);
+  const { id, nodeId } = world.task(db);
   await world.lose(nodeId, 3_600_000);
-  assert.equal(stateOf(world.task(db)), TaskState.PENDING);
+  assert.deepEqual(world.wanted(db.id).map(stateOf), [TaskState.RUNNING, TaskState.PENDING]);
   assert.match(
-    taskError(world.task(db)),
+    world.wanted(db.id).map(taskError).join(""),
     new RegExp(
       `^waiting for node ${nodeId}, which has volume data; if that node is lost, run 'skein hosts remove \\S+ --lost'`,
     ),
   );
-  world.stopMs = 10_000;
-  await world.regain(nodeId, 9_000);
-  assert.equal(stateOf(world.task(db)), TaskState.READY);
-  await world.run(2_000);
+  await world.regain(nodeId);
   assert.deepEqual(
-    world.running(db.id).map((task) => [task.nodeId, taskError(task)]),
-    [[nodeId, ""]],
+    world.wanted(db.id).map((task) => [task.id, taskError(task)]),
+    [[id, ""]],
   );
 });
 
@@ -320,7 +317,7 @@ test("release: refused while the task runs; after the node's removal it moves wi
   assert.deepEqual(world.nodesOf(backup), [moved]);
   await world.lose(moved, 60_000);
   assert.match(
-    taskError(world.task(db)),
+    world.wanted(db.id).map(taskError).at(-1) ?? "",
     new RegExp(
       `^waiting for node ${moved}, which has volume data; if that node is lost, run 'skein hosts remove \\S+ --lost'`,
     ),

@@ -74,7 +74,7 @@ test("only a plain volume that the service writes pins it", async (t) => {
   const { nodeId } = world.task(db);
   await world.lose(nodeId, 600_000);
   assert.match(
-    errors(world, db),
+    errors(world, db).trim(),
     new RegExp(
       `^waiting for node ${nodeId}, which has volume own; if that node is lost, run 'skein hosts remove \\S+ --lost'`,
     ),
@@ -161,7 +161,7 @@ for (const order of ["012", "021", "102", "120", "201", "210"]) {
     const nodes = runningOn(world, ...services);
     assert.deepEqual([nodes.length, new Set(nodes).size], [5, 1]);
     await world.lose(nodes[0] as string, 60_000);
-    assert.deepEqual(runningOn(world, ...services), []);
+    assert.deepEqual(runningOn(world, ...services), nodes);
     const slotsOf = (...names: string[]) =>
       names.map((name) => ({ serviceId: world.control.named("service", name)?.id ?? "", slot: 1n }));
     const before = world.control.pins();
@@ -173,7 +173,7 @@ for (const order of ["012", "021", "102", "120", "201", "210"]) {
     await world.control.releaseSlots(slotsOf("web", "nginx"));
     await world.run(5_000);
     const moved = runningOn(world, ...services);
-    assert.deepEqual([moved.length, new Set(moved).size], [5, 1]);
+    assert.deepEqual([moved.length, new Set(moved).size, moved[0] === nodes[0]], [5, 1, false]);
   });
 }
 

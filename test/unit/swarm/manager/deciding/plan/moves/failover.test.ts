@@ -112,6 +112,15 @@ test("a stateful task is kept if its replacement could not start", async (t) => 
   assert.deepEqual(tasks(), ["old"]);
 });
 
+test("a pinned task is kept for as long as its replacement waits, but proxies drop it", async (t) => {
+  const { world, tasks, history, thaw } = await frozen(t, 100, database({ "skein.placement.stay": "true" }));
+  await world.run(600_000);
+  const listed = listTasks(world.control, new Map([["desired-state", ["running"]]]));
+  assert.deepEqual([tasks(), listed], [["new READY", "old"], []]);
+  await thaw();
+  assert.deepEqual([tasks(), history()], [["old"], 1]);
+});
+
 test("a job's work is not begun a second time", async (t) => {
   const { tasks, history, thaw } = await frozen(t, 100, {
     mode: { case: "replicatedJob", value: { maxConcurrent: 1n, totalCompletions: 1n } },
