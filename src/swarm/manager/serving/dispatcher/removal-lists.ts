@@ -18,11 +18,14 @@ import { timestampMs } from "../../common/defaults.ts";
 const MAX_REMOVALS = 1_000;
 const MAX_FIELD_LENGTH = 64;
 
+export const memberAddresses = (view: Reader): Set<string> =>
+  new Set(view.all("node").flatMap(({ hasLeft, status }) => (hasLeft ? [] : (status?.addr ?? []))));
+
 /** Keeps the latest removals of nodes that are not listed, without the addresses that members have. */
 function listOf(removals: readonly RemovedNode[], view: Reader): RemovedNodes {
   const current = removals.filter(({ nodeId }) => !view.get("node", nodeId));
   if (current.length === 0) return create(RemovedNodesSchema);
-  const taken = new Set(view.all("node").flatMap(({ hasLeft, status }) => (hasLeft ? [] : (status?.addr ?? []))));
+  const taken = memberAddresses(view);
   const nodes = current
     .sort((a, b) => b.expiresAt - a.expiresAt || (a.nodeId < b.nodeId ? -1 : 1))
     .slice(0, MAX_REMOVALS)

@@ -8,7 +8,7 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import { isRemovalProof, removalProof } from "../../../ca/removal-proof.ts";
 import { returnedHosts } from "../../../status/removal.ts";
 import type { ObjectStore } from "../../../store/store.ts";
-import { storedRemovals } from "./removal-lists.ts";
+import { memberAddresses, storedRemovals } from "./removal-lists.ts";
 
 const POLL_MS = 15_000;
 /** A removed node asks every 15 s. */
@@ -57,7 +57,8 @@ export class ReturnedHosts {
     for (const { nodeId, addr } of storedRemovals(store.view, clusterId).nodes)
       if (addr && isSilent?.(addr) === false) back.set(nodeId, addr);
     for (const [nodeId, { addr, at }] of this.#calls) {
-      if (clock.steady() - at > CALL_TTL_MS) this.#calls.delete(nodeId);
+      // A host that has left and joined again is a member at the address from which it asked.
+      if (clock.steady() - at > CALL_TTL_MS || memberAddresses(store.view).has(addr)) this.#calls.delete(nodeId);
       else back.set(nodeId, addr);
     }
     const recorded = this.#recorded();

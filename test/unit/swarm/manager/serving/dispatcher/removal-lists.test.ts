@@ -72,5 +72,9 @@ test("a removed host is recorded as back while it gossips or asks with its key",
   assert.deepEqual(await after(16_000), ["worker-3@10.0.0.3"]);
   await add("new", "10.0.0.3");
   assert.deepEqual(await after(16_000), []);
+  ask("gone", removalKey);
+  assert.deepEqual(await after(16_000), ["worker-3@10.0.0.9"]);
+  await add("rejoined", "10.0.0.9");
+  assert.deepEqual(await after(16_000), [], "it has left and joined again");
   hosts.close();
 });
