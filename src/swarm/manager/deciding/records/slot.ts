@@ -31,6 +31,7 @@ import type { Reader } from "../../../store/memory.ts";
 import type { Transaction } from "../../../store/transaction.ts";
 import { isStateful } from "../../../volumes/storage.ts";
 import { byAge, isDesiredRunning, isGlobal, isOnNode, isOver, isRefused, slotOf } from "../../common/tasks.ts";
+import { stays } from "./pinned.ts";
 
 /** Identifies a slot within its service. Unlike `slotOf`, it also suits a job, whose slots count from 0. */
 export const placeKey = ({ slot, nodeId }: Pick<Task, "slot" | "nodeId">, service: Service): string =>
@@ -48,13 +49,13 @@ export function replacementOf(task: Task, view: Reader): Replacement | undefined
   return replacement?.currentId === task.id ? replacement : undefined;
 }
 
-/** Whether a failover's successor is starting, or can only wait for the node of a stateful task. */
+/** Whether a failover's successor is starting, or can only wait for the node of a pinned task. */
 export function hasFailedOver(task: Task, view: Reader): boolean {
   const { cause, successorId = "" } = replacementOf(task, view) ?? {};
   const successor = cause === Replacement_Cause.FAILOVER && view.get("task", successorId);
-  return Boolean(
-    successor && (successor.desiredState === TaskState.RUNNING || (isStateful(task) && isRefused(successor))),
-  );
+  if (!successor) return false;
+  const service = view.get("service", task.serviceId);
+  return successor.desiredState === TaskState.RUNNING || Boolean(service && stays(service) && isRefused(successor));
 }
 
 export const isFinishedTask = (task: Task): boolean => !isDesiredRunning(task) && !isOnNode(task);
