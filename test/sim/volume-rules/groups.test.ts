@@ -51,7 +51,7 @@ inAnyOrder(
 script("one command releases a group from a lost node", site, async (world) => {
   const home = commonNode(world);
   await world.play({ fault: "power loss", host: home, seconds: 120, wait: 45 });
-  assert.deepEqual(world.nodesOf("a", "b", "c"), []);
+  assert.equal(commonNode(world), home, "its tasks are kept for that node, and none starts elsewhere");
   await world.play({ do: "release", service: "b", wait: 30 });
   assert.notEqual(commonNode(world), home);
 });
