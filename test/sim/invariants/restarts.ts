@@ -106,7 +106,7 @@ export const waitingTasksStart = neverOverdue((swarm, task, service) => {
     isRecent(swarm.timesOf(one).ended, restartDelayOf(task));
   const { before } = swarm.neighboursOf(task);
   const mayWait = before.some((one) => delaysIt(one) || isAwaited(swarm.view.get("task", one.id)));
-  return !mayWait && `${taskName(task)} is not told to start`;
+  return !mayWait && `${taskName(task)} does not get the desired state Running`;
 });
 
 /** `everyStopHasACause` has the lower bounds. */

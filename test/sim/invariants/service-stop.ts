@@ -9,7 +9,7 @@ const getsNoNode: Invariant = (swarm, fail) =>
   });
 
 const keepsNoTask = neverOverdue(
-  (_, task, { stopped }) => stopped && isWanted(task) && isPlaced(task) && `${taskName(task)} is not told to stop`,
+  (_, task, { stopped }) => stopped && isWanted(task) && isPlaced(task) && `${taskName(task)} is not shut down`,
 );
 
 /** A script copies the data as soon as the command has returned. */
