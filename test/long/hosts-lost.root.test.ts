@@ -15,6 +15,8 @@ import { despiteErrors, eventually } from "../support/wait.ts";
 const scratch = mkdtempSync(join(tmpdir(), "skein-lost-"));
 const ENVIRONMENT = `export XDG_CONFIG_HOME=${scratch} DOCKER_CONFIG=${scratch} PATH=${bundledDir()}:$PATH`;
 const LOST = "skein hosts remove third --lost";
+const CREATE_STAGING =
+  "docker service create -qd --no-resolve-image --name shop_staging --init --mount src=staging,dst=/data alpine sleep 9999";
 let lab: TestLab;
 
 const attempt = (line: string) => tryLine(lab, `${ENVIRONMENT}; ${line}`, scratch);
@@ -82,6 +84,9 @@ before(async () => {
   await shell("for node in manager second; do docker node update --availability pause $node; done");
   assert.doesNotMatch(await shell("cd shop && skein deploy --yes # on third"), /failed to copy/);
   rmSync(join(scratch, "shop"), { recursive: true });
+  await shell(CREATE_STAGING);
+  await eventually("staging runs", async () => (await replicas("staging")) === "1/1");
+  await shell("docker service rm shop_staging");
   await shell("skein job run shop_backup && skein compose -p shop stop idle");
   await shell("for node in manager second; do docker node update --availability active $node; done");
 });
@@ -107,6 +112,7 @@ test("the doctor, a waiting task and a plain removal give the one remedy, whose 
     /^shop_db +shop_db +shop_restore-db +restore/m,
     /^shop_gitea +shop_gitea +none +none/m,
     /settings +shop_tied +none/m,
+    /^staging +shop_staging \(removed\)/m,
     /^shop_backup +\d{4}-.* ago$/m,
     /start shop_broken, shop_db, shop_migrate, shop_app$/m,
     /confirm with --yes/,
@@ -153,6 +159,14 @@ test("the last lines' commands bring back the others, after the host's removal",
     ["[]", "[restored]", "[restored]"],
   );
   assert.match((await attempt(LOST)).output, /has no node third/);
+});
+
+test("a service that was removed before the loss waits at its next deploy, and the same command ends that", async () => {
+  await shell(CREATE_STAGING);
+  const tasks = () => shell("docker service ps --no-trunc shop_staging");
+  await eventually("it gives the remedy", async () => (await tasks()).includes(LOST));
+  await shell(`${LOST} --yes --empty staging`);
+  assert.equal(await files("staging"), "[]");
 });
 
 test("the removed host keeps no network of the swarm once it has left, although its daemon has had no session", async () => {

@@ -13,6 +13,7 @@ export function slotRoutes(api: SwarmApi): ApiRoute[] {
   return [
     // The stateful slots of all services, or of `service`, with their volumes, nodes and pins. With `oldCopies`, the
     // nodes are also queried for old copies of the volumes. With `pinnedVolumes`, all pinned volumes are named.
+    // With `leftoverPins`, the pins of removed services are listed.
     swarmRoute("GET", "/skein/v1/slots", async ({ query }) => {
       const control = controlOf(api);
       const name = query.string("service");
@@ -21,10 +22,17 @@ export function slotRoutes(api: SwarmApi): ApiRoute[] {
       const pinned =
         query.bool("pinnedVolumes") &&
         new Set(control.pins().flatMap(({ source }) => (isBindPath(source) ? [] : source)));
+      const leftoverPins =
+        query.bool("leftoverPins") &&
+        control
+          .pins()
+          .filter(({ serviceName }) => !control.named("service", serviceName))
+          .map(({ source, serviceName, nodeId }) => ({ source, service: serviceName, nodeId }));
       const list: StatefulSlotList = {
         slots: statefulSlots(control, services, old?.copies ?? []),
         unreachable: old?.unreachable ?? [],
         ...(pinned && { pinnedVolumes: [...pinned] }),
+        ...(leftoverPins && { leftoverPins }),
       };
       return json(list);
     }),

@@ -1,7 +1,7 @@
 /** Decides what happens to the data of a lost host, and in which order its services start. This file does no I/O. */
 import { shellWord } from "../../base/quoting.ts";
 import type { NamedJobView } from "../../swarm/manager/deciding/jobs/types.ts";
-import type { StatefulSlotView } from "../../swarm/volumes/slot-views.ts";
+import type { StatefulSlotList, StatefulSlotView } from "../../swarm/volumes/slot-views.ts";
 import { storageName } from "../../swarm/volumes/storage.ts";
 import type { ProjectMember } from "../compose/members.ts";
 import { groupsBySource } from "../deploy/translate/volume-groups.ts";
@@ -13,6 +13,7 @@ export interface LostFacts {
   /** A new host has the lost one's name, and so meets the constraints that use it. */
   readonly hasNamesake: boolean;
   readonly slots: readonly StatefulSlotView[];
+  readonly leftoverPins?: StatefulSlotList["leftoverPins"] | undefined;
   readonly services: readonly ListedService[];
   /** The volumes and host paths that the user gives up. */
   readonly empty: readonly string[];
@@ -168,6 +169,11 @@ export function lostDataText(
     for (const path of hostPaths)
       if (!isListed(path) && !rows.some(([source, user]) => source === path && user === name))
         rows.push([path, name, "none", "none: a constraint names the host"]);
+  const leftovers = facts.leftoverPins?.filter(({ source, nodeId }) => nodeId === facts.host.id && !isListed(source));
+  for (const [source, pins] of Map.groupBy(leftovers ?? [], ({ source }) => source)) {
+    const names = unique(pins.map(({ service }) => service)).join(", ");
+    rows.push([source, `${names} (removed)`, "none", "none: the next deploy waits for it. Repeat this command then"]);
+  }
   if (rows.length === 0) return `No service has a volume or a host path on ${facts.host.name}.\n`;
 
   const affected = facts.services.filter(({ name }) => rows.some(([, users = ""]) => users.split(", ").includes(name)));

@@ -54,7 +54,9 @@ export class LostHost {
   }
 
   async #read(): Promise<LostFacts> {
-    return { ...this.#given, slots: await listSlots(this.#manager), services: await listSwarmServices(this.#manager) };
+    const list = await call(this.#manager, { path: "/skein/v1/slots?leftoverPins=true" });
+    const { slots, leftoverPins } = list as StatefulSlotList;
+    return { ...this.#given, slots, leftoverPins, services: await listSwarmServices(this.#manager) };
   }
 
   /** Returns the list of the data, and the steps. */

@@ -55,4 +55,6 @@ export interface StatefulSlotList {
   readonly unreachable: readonly { readonly node: string; readonly reason: string }[];
   /** The volumes that have a pin, also of removed services. */
   readonly pinnedVolumes?: readonly string[];
+  /** The pins of removed services, as of a stack that is down. */
+  readonly leftoverPins?: readonly { readonly source: string; readonly service: string; readonly nodeId: string }[];
 }

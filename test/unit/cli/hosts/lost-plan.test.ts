@@ -102,3 +102,13 @@ test("what follows a restored service starts after it, unless it also needs one 
     ["db", "migrate", "app"],
   );
 });
+
+test("the data of a stack that is down is listed", () => {
+  const leftoverPins = [
+    { source: "staging_data", service: "staging_db", nodeId: "one" },
+    { source: "staging_uploads", service: "staging_app", nodeId: "two" },
+  ];
+  const text = lostDataText(factsOf({ leftoverPins }), [], String);
+  assert.match(text, /^staging_data +staging_db \(removed\) .*the next deploy waits/m);
+  assert.doesNotMatch(text, /staging_uploads/);
+});

@@ -3,7 +3,7 @@
 // Requests, and the transactions that change services, nodes and tasks.
 export { dataApi } from "./commands.ts";
 export {
-  dropLeftoverPins,
+  dropPinsOfNode,
   recordTaskStatus,
   removeServiceWithData,
   storeNewService,

@@ -42,7 +42,7 @@ import { rootAfter } from "../../membership/ca/desired-root-ca.ts";
 import type { ExternalCaSource } from "../../membership/ca/external-cas.ts";
 import {
   dataApi,
-  dropLeftoverPins,
+  dropPinsOfNode,
   incomingTasks,
   removeServiceWithData,
   slotVolumes,
@@ -326,7 +326,7 @@ function removeNode(tx: Transaction, clusterId: string, id: string, force: boole
   }
   orphanTasksOf(tx, id, now);
   tx.remove("node", id);
-  dropLeftoverPins(tx);
+  dropPinsOfNode(tx, node);
 }
 
 /**

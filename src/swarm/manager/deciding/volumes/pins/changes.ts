@@ -1,6 +1,6 @@
 /** Keeps pins, groups and writers in step with services, tasks and nodes, in the transaction that changes those. */
-import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../../base/collections/memo.ts";
 import { nameOf } from "../../../../status/names.ts";
 import { versionOf } from "../../../../store/objects.ts";
@@ -117,14 +117,23 @@ export function removeServiceWithData(tx: Transaction, service: Service, wall: n
   rememberPin(tx, service);
   dropKeptPins(tx, service.keptVolumes);
   passOnPins(tx, service);
-  if (pinsOfName(nameOf(service), tx).length > 0) dropLeftoverPins(tx);
+  const own = pinsOfName(nameOf(service), tx);
+  if (own.length > 0) dropLeftoverPins(tx, (pin) => own.includes(pin) && !tx.get("node", pin.nodeId));
   if (pinnedSources(modelTask(service)).length > 0) updateReaders(tx, wall);
 }
 
-/** A removed service's pins end with their node, or when too many later ones are left over. */
-export function dropLeftoverPins(tx: Transaction): void {
+/**
+ * Ends the pins that removed services have on a node that is being removed. Those on a lost node stay, so that the next
+ * deploy waits for a restore instead of starting empty.
+ */
+export function dropPinsOfNode(tx: Transaction, { id, hasLeft, status }: Node): void {
+  if (hasLeft || status?.state !== NodeStatus_State.DOWN) dropLeftoverPins(tx, ({ nodeId }) => nodeId === id);
+}
+
+/** Also ends the oldest pins of removed services, if there are too many. */
+function dropLeftoverPins(tx: Transaction, isGivenUp: (pin: VolumePin) => boolean): void {
   const leftover = allPins(tx).filter(({ serviceName }) => !tx.byName("service", serviceName));
-  const kept = inForce(leftover, tx).filter((pin) => isHeldPin(pin) || tx.get("node", pin.nodeId));
+  const kept = inForce(leftover, tx).filter((pin) => isHeldPin(pin) || !isGivenUp(pin));
   const changedAt = memoize(({ source }: VolumePin) => Number(versionOf(pinRecordOf(source, tx))));
   if (kept.length > MAX_LEFTOVER_PINS) kept.sort((a, b) => changedAt(b) - changedAt(a)).splice(MAX_LEFTOVER_PINS);
   endPins(tx, [...new Set(leftover).difference(new Set(kept))]);

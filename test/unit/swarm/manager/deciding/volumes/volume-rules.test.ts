@@ -5,7 +5,7 @@ import { DeletedVolumeSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { create } from "@bufbuild/protobuf";
 import { type Service, ServiceSchema, VolumeCopySchema, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { MountSchema, MountStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { MountSchema, MountStatusSchema, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { volumePerSlot } from "../../../../../../src/cli/deploy/translate/replica-volumes.ts";
 import { announceDirectoryPins } from "../../../../../../src/swarm/manager/deciding/volumes/pins/announcement.ts";
 import {
@@ -393,6 +393,23 @@ test("a deploy writes as much with 5,000 pins as with 50", async (t) => {
     return bytes;
   };
   assert.ok((await written(5_000)) < 1.1 * (await written(50)));
+});
+
+test("a stack that was down when its node was lost and removed does not start empty", async (t) => {
+  const world = await databaseSwarm(t);
+  const db = await world.deploy();
+  const { nodeId } = world.task(db);
+  const other = await world.deploy({ name: "other", mounts: [volume("other")] });
+  await remove(world, db);
+  await world.store.update((tx) => {
+    const node = tx.get("node", nodeId);
+    if (node?.status) tx.update("node", { ...node, status: { ...node.status, state: NodeStatus_State.DOWN } });
+  });
+  await world.control.removeNode(nodeId, false);
+  await remove(world, other);
+  const again = await world.deploy();
+  assert.deepEqual(runningOn(world, again), []);
+  assert.match(errors(world, again), /skein hosts remove \S+ --lost/);
 });
 
 test("a client can ask beforehand whether further replicas would wait, also for a removed service", async (t) => {
