@@ -9,7 +9,11 @@ test("releases that cannot start stop nothing, and skein wait says why", async (
   const lab = await useLab();
   await lab.swarm();
   const quietly = ["--detach", "--no-resolve-image"];
-  const update = (...args: string[]) => lab.try("manager", "service", "update", ...quietly, ...args, "app");
+  const update = async (...args: string[]) => {
+    const { code, stderr } = await lab.try("manager", "service", "update", ...quietly, ...args, "app");
+    assert.equal(code, 0, stderr);
+    return stderr;
+  };
   const wait = (...args: string[]) =>
     runCommand(["bin/skein", "wait", "-H", `unix://${lab.host("manager").socket}`, ...args]);
   const tasks = () => lab.ok("manager", "service", "ps", "--quiet", "--filter", "desired-state=running", "app");
@@ -26,7 +30,7 @@ test("releases that cannot start stop nothing, and skein wait says why", async (
     /rolled back\n {2}Reason: .*bind source path does not exist.*\n {2}Serving now: 1 task/,
   );
 
-  assert.match((await update("--reserve-memory=90000G")).stderr, /cannot proceed: no suitable node/);
+  assert.match(await update("--reserve-memory=90000G"), /cannot proceed: no suitable node/);
   const blocked = await wait("app", "--timeout=1s", "--json");
   const { result }: WaitReport = JSON.parse(blocked.stdout);
   assert.deepEqual([blocked.code, result, await tasks()], [1, "timeout", before]);
@@ -34,7 +38,7 @@ test("releases that cannot start stop nothing, and skein wait says why", async (
 
   await update("--update-monitor=1m", "--env-add=TOKEN=hunter2", "--args", "sh -c 'echo $TOKEN; echo second; exit 2'");
   const crashed = await wait("app");
-  assert.equal(crashed.code, 1);
+  assert.equal(crashed.code, 1, crashed.stdout);
   assert.match(
     crashed.stdout,
     /Last lines of task \w+:\n {4}\[redacted\]\n {4}second\n {2}Whole log: .*\n {2}Serving now: 1 task of an earlier/,

@@ -49,6 +49,7 @@ function withStatus(state: UpdateStatus_UpdateState, message: string, wall: numb
     const startedAt = service.updateStatus?.startedAt ?? time;
     const updateStatus = create(UpdateStatusSchema, { state, message, startedAt });
     if (state !== UPDATING && state !== COMPLETED) updateStatus.failure = service.updateStatus?.failure;
+    if (state >= ROLLBACK_STARTED) updateStatus.rolledBackOn = service.updateStatus?.rolledBackOn;
     if (state === UPDATING) updateStatus.waiting = waiting;
     if (state === COMPLETED || state === ROLLBACK_COMPLETED) updateStatus.completedAt = time;
     return { ...service, updateStatus };

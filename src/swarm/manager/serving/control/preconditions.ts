@@ -31,21 +31,13 @@ export function atVersion<K extends ObjectKind>(
  * Returns the service for an update by a client that read it at `version`. Docker rejects the update if anything in the
  * object has changed since, including fields that the managers write (addresses, update status), so fast scripts fail
  * at random. Only a concurrent spec change must be detected: `specVersion` is the version on which the current spec was
- * written, so a client that read a later version has seen that spec. A rollback restores an old `specVersion`, so it
- * requires an exact match.
+ * written, so a client that read a later version has seen that spec. A rollback restores an old `specVersion`, and
+ * stores its own version in the update's status.
  */
 export function atSpecVersion(tx: Pick<Transaction, "get">, id: string, version: bigint): Service {
   const service = tx.get("service", id);
-  const written = service?.specVersion?.index;
-  if (
-    service &&
-    written !== undefined &&
-    !isRolledBack(service) &&
-    written < version &&
-    version <= versionOf(service)
-  ) {
-    return service;
-  }
+  const written = service && isRolledBack(service) ? service.updateStatus?.rolledBackOn : service?.specVersion?.index;
+  if (service && written !== undefined && written < version && version <= versionOf(service)) return service;
   return atVersion(tx, "service", id, version);
 }
 

@@ -9,6 +9,7 @@ import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateStatus_UpdateState, UpdateStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { withPasswordOf } from "../../../../specs/site-password.ts";
 import type { Reader } from "../../../../store/memory.ts";
+import { versionOf } from "../../../../store/objects.ts";
 import { storageName } from "../../../../volumes/storage.ts";
 import { isDesiredRunning } from "../../../common/tasks.ts";
 import { isOfVersion } from "../tasks/task.ts";
@@ -59,6 +60,7 @@ function isHeldBack(service: Service, volumes: SlotVolumes, view: Reader): boole
 export function rolledBack(service: Service, message: string, wall: number): Service {
   const left = service.specVersion?.index ?? 0n;
   const state = UpdateStatus_UpdateState.ROLLBACK_STARTED;
+  const startedAt = timestampFromMs(wall);
   const specVersion = service.previousSpecVersion?.index ?? 0n;
   const last = rolloutOf(service);
   const staysPassed = last.passed && service.previousSpec && continuesRollout(service.spec, service.previousSpec);
@@ -72,7 +74,7 @@ export function rolledBack(service: Service, message: string, wall: number): Ser
     skipped: undefined,
     proofs: undefined,
     rollout: staysPassed ? continuedRollout(specVersion, last) : nextRollout(specVersion, last, left + 1n),
-    updateStatus: create(UpdateStatusSchema, { state, message, startedAt: timestampFromMs(wall) }),
+    updateStatus: create(UpdateStatusSchema, { state, message, startedAt, rolledBackOn: versionOf(service) }),
   };
 }
 

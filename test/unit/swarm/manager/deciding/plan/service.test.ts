@@ -373,9 +373,13 @@ test("an update succeeds unless another client changed the spec, regardless of t
   await put(second, "three");
   const third = read();
   await world.run(30_000);
-  await put(read(), "", true);
-  await assert.rejects(put(third, "lost"), /update out of sequence/, "what was rolled back comes not again by chance");
-  await put(read(), "four");
+  const beforeRollback = read();
+  const rolledBack = versionOf(await put(beforeRollback, "", true));
+  await world.run(30_000);
+  assert.notEqual(read(), rolledBack, "the rollback wrote its progress");
+  for (const version of [third, beforeRollback])
+    await assert.rejects(put(version, "lost"), /out of sequence/, "what was rolled back comes not again by chance");
+  await put(rolledBack, "four");
   world.close();
 });
 
