@@ -157,7 +157,7 @@ function session(query: string): Buffer {
 }
 
 test("skein forward reaches a server on another node from its network address, and leaves an event", async () => {
-  const since = String(Date.now() / 1000);
+  const since = String(Math.floor(Date.now() / 1000));
   const forward = spawn("bin/skein", ["forward", "-H", `unix://${lab.host("manager").socket}`, "staying", "0:5432"]);
   try {
     let output = "";
