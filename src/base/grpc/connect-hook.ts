@@ -1,5 +1,5 @@
 /**
- * Hooks into the connection setup of grpc-js. This is the only use of a private interface of that library. Its public
+ * Hooks into the connection setup of grpc-js. It uses a private interface of that library, because the public
  * interfaces give no access to a connection's socket, and call `checkServerIdentity` only for a chain that OpenSSL
  * accepts. `test/unit/base/grpc/connect-hook.test.ts` fails if the private interface changes.
  */

@@ -134,6 +134,7 @@ export class WatchedConnection {
 
   #giveUp(): void {
     if (this.#state === "open") this.#onDead(this.#responded);
+    // This private interface is needed because `cancel()` cannot fail a call with UNAVAILABLE.
     for (const call of [...this.#calls]) call.call?.cancelWithStatus(grpc.status.UNAVAILABLE, UNRESPONSIVE);
     this.#shutDown();
     for (const socket of this.#sockets) socket.destroy();

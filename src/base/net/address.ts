@@ -1,4 +1,7 @@
-/** Arithmetic on IP addresses and subnets. Addresses are integers, so ranges are comparisons. */
+/**
+ * Arithmetic on IP addresses and subnets. Addresses are integers, so ranges are comparisons. `ipaddr.js` lacks the
+ * arithmetic that the allocators need.
+ */
 import { isIPv4, isIPv6 } from "node:net";
 import { fromBytes, ipv4Bytes, ipv6Bytes } from "./ip-bytes.ts";
 

@@ -2,6 +2,8 @@
  * IPv6 on overlay networks. An endpoint's IPv6 address has the same offset in its subnet as its IPv4 address: 10.0.1.5
  * in 10.0.1.0/24 maps to fd00:1::5 in fd00:1::/64. One pool and one gossip record therefore serve both families,
  * Docker's records are unchanged, and every node can derive either address from the other.
+ *
+ * Docker nodes must see such a network as IPv4-only, or they would assign its IPv6 addresses to their load balancers.
  */
 import { contains, formatIp, type Ip, lastOf, parseCidr, parseIp, plainIp, type Subnet } from "./address.ts";
 

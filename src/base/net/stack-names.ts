@@ -1,4 +1,8 @@
-/** The DNS names that a stack reserves for its own tasks. Managers list them for each node, and its resolver applies them. Pure. */
+/**
+ * The DNS names that a stack reserves for its own tasks. Managers list them for each node, and its resolver applies
+ * them. They come with the assignments, because gossip has no record of a service that is down, whose name would then
+ * fall to another stack. Pure.
+ */
 
 /** A service of a stack. */
 export interface StackEntry {

@@ -1,6 +1,8 @@
 /**
  * The msgpack dialect of memberlist: go-msgpack's "old spec". Structs are maps with the Go field names in
  * alphabetical order; strings and byte slices share the raw family (fixraw, raw16, raw32).
+ *
+ * `@msgpack/msgpack` neither writes this dialect nor reports where a value ends.
  */
 
 /** What a decoded value may be. Strings and bytes look the same on the wire, hence both are a Buffer. */

@@ -1,4 +1,7 @@
-/** A small eBPF assembler (RFC 9669) for loop-free programs whose only jumps go to the exit. */
+/**
+ * A small eBPF assembler (RFC 9669) for loop-free programs whose only jumps go to the exit. libbpf would need a C
+ * compiler for the build, and a library on every host.
+ */
 
 /** r0: return value; r1 to r5: arguments, clobbered by calls; r6 to r9: callee-saved; r10: frame pointer. */
 type Register = 0 | 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10;

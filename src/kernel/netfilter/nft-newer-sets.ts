@@ -5,6 +5,8 @@
  * - nft stores a `typeof` expression in the set's user data, to print it later. Since 1.1.2 it does so for a plain `type`
  *   too, with a kind of expression for which earlier versions call a null pointer.
  * - A set or an element may have a stateful statement that the library does not know, such as `last`.
+ *
+ * Bundling a later library would not help: it would write sets that crash the host's older nft.
  */
 import koffi from "koffi";
 import { interpose, type SharedLibrary } from "../interpose.ts";

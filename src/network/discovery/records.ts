@@ -47,7 +47,10 @@ export interface Participant {
    * records.
    */
   readonly draining: boolean;
-  /** The task is not healthy yet. It stands in for a name or a virtual IP only while no healthy task has that. */
+  /**
+   * The task is not healthy yet. It stands in for a name or a virtual IP only while no healthy task has that. It does so
+   * behind the virtual IP, because a proxy such as nginx keeps the first address that it resolves.
+   */
   readonly starting?: true;
   /** Data path or gossip address of its host. */
   readonly hostAddress: string;

@@ -1,4 +1,7 @@
-/** Chooses the addresses that the data path check probes: the other hosts' load balancer endpoints. Pure. */
+/**
+ * Chooses the addresses that the data path check probes: the other hosts' load balancer endpoints. Every node
+ * has one on each of its overlays, and its kernel answers echoes, so the check needs no port or cooperation. Pure.
+ */
 import type { RemoteEndpointRecord } from "../discovery/tables.ts";
 import type { DataPath } from "../inspect/types.ts";
 

@@ -48,7 +48,10 @@ export interface PlannedWireguard {
 
 const digestOf = (publicKey: string): Buffer => createHash("sha256").update(Buffer.from(publicKey, "base64")).digest();
 
-/** Each relay has a unique local prefix of its own, in which it stands in for all other hosts. */
+/**
+ * Each relay has a unique local prefix of its own, in which it stands in for all other hosts. WireGuard accepts a source
+ * address from one peer only, so moving a host's address to the relay would need both ends to switch together.
+ */
 const prefixOf = (relay: string): Buffer =>
   relay === "" ? net : Buffer.concat([net.subarray(0, 1), digestOf(relay).subarray(-5)]);
 

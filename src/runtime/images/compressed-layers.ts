@@ -2,6 +2,9 @@
  * Compresses layers during a push. Locally built layers are stored uncompressed. Like Docker, Skein pushes them
  * gzipped: they shrink to a third, and some registries accept nothing else. The compressed digest is recorded in a
  * label, so that a later push can check for the blob without compressing it again.
+ *
+ * The result is not stored. It would be a third copy whenever the build cache or another image needs the plain
+ * archive, and compressing in `load` would double that command's time.
  */
 import { createHash } from "node:crypto";
 import { Readable } from "node:stream";

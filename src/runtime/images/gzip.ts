@@ -2,6 +2,8 @@
  * Parallel gzip, using pigz's algorithm. Blocks are deflated concurrently, each with the tail of its predecessor as the
  * dictionary, and end on a byte boundary, so their concatenation is one stream. The output is deterministic,
  * and must stay so across versions: a pushed layer is compressed again for other nodes, which expect the same digest.
+ *
+ * pigz itself would add a package on every host, and a process per layer with no limit on their total threads.
  */
 import { availableParallelism } from "node:os";
 import { promisify } from "node:util";

@@ -1,4 +1,7 @@
-/** Transfers a container's files as tar streams: `docker cp` and `docker export`. */
+/**
+ * Transfers a container's files as tar streams: `docker cp` and `docker export`. The host's `tar` is not used, because
+ * it would follow a symbolic link out of the container.
+ */
 import { posix } from "node:path";
 import { conflict, forbidden } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
