@@ -72,7 +72,7 @@ export function packageSource(distribution: LinuxDistribution, name: string): st
   const family = familyOf(distribution);
   if (!family) return "with the system's package manager";
   const own = family.names[name];
-  return own === null ? "with Skein's release, which includes it" : `with \`${family.install} ${own ?? name}\``;
+  return own === null ? "with Skein's package, which includes it" : `with \`${family.install} ${own ?? name}\``;
 }
 
 /** Says where to get a kernel module, as the end of the sentence "If the module is not found, …". */
@@ -89,6 +89,6 @@ export function moduleSource(distribution: LinuxDistribution): string {
 /** What to do about a missing kernel feature. Error messages and the table of problems share these sentences. */
 export const kernelRemedies = {
   module: "Run `modprobe {module}` and restart the daemon. If the module is not found, {source}.",
-  library: "Install Skein's release, which includes a newer libnftables, or upgrade the host's and restart the daemon.",
+  library: "Install Skein's package, which includes a newer libnftables, or upgrade the host's and restart the daemon.",
   kernel: "Boot Linux 5.16 or later, with all of nftables.",
 } as const;

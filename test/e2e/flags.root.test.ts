@@ -20,7 +20,7 @@ interface Use {
   readonly refused?: RegExp;
   /** A `docker inspect` template and its expected result, for a container that is created but not started. */
   readonly inspect?: readonly [format: string, value: RegExp | string];
-  /** How Docker Engine behaves instead in a control run. See docs/reference/differences.md. */
+  /** How Docker Engine behaves instead in a control run. docs/reference/differences.md lists what users would notice. */
   /** The CLI versions that have this flag. Defaults to all. */
   readonly cli?: RegExp;
   readonly docker?: { readonly refused?: RegExp; readonly says?: RegExp | string; readonly inspect?: RegExp };

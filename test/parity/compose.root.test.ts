@@ -82,7 +82,7 @@ test("Compose 5 takes part", {
 });
 
 test("the manual lists each difference", () => {
-  const manual = readFileSync(join(packageRoot, "docs/reference/compose-commands.md"), "utf8");
+  const manual = readFileSync(join(packageRoot, "docs/reference/compose.md"), "utf8");
   for (const { difference } of dailySteps) assert.ok(manual.includes(difference?.manual ?? ""), difference?.manual);
 });
 

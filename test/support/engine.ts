@@ -1,6 +1,6 @@
 /**
  * A single host with one engine, for one test file. `--docker` runs Docker Engine instead of Skein: every
- * assertion must hold there too, or be listed in docs/reference/differences.md.
+ * assertion must hold there too, or be listed in docs/reference/differences.md if users would notice.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";

@@ -19,7 +19,6 @@ const pages = [
   "docs/upgrade.md",
   "docs/reference/installation.md",
   "docs/reference/recovery.md",
-  "docs/reference/systemd.md",
 ];
 export const manual = pages.map((page) => readFileSync(join(root, page), "utf8")).join("\n");
 export const { version } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as { version: string };

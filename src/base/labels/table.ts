@@ -68,7 +68,7 @@ const policy = {
   page: "policy.md",
 } as const;
 
-const oneOff = { scopes: ["service"], change: "new tasks", page: "reference/compose-commands.md" } as const;
+const oneOff = { scopes: ["service"], change: "new tasks", page: "reference/compose.md" } as const;
 
 /** `[PORT.]` is optional, and limits a label to one port. */
 export const labelTable = {
@@ -116,7 +116,7 @@ export const labelTable = {
     needs: "a node with `--allow-device` for each device",
     underDocker: "would start its tasks without that access",
     help: "Devices that the tasks share with others on their node.",
-    page: "reference/devices.md",
+    page: "reference/containers.md",
     meanings: { "*": "Tasks get {list}, and run only on nodes that allow this." },
   },
   "skein.drain.deadline": {
@@ -224,7 +224,7 @@ export const labelTable = {
     value: ["true", "false"],
     change: "at once",
     help: "Whether nodes fetch the image before an update, a rollback or a drain stops a task.",
-    page: "reference/image-distribution.md",
+    page: "reference/images.md",
     meanings: {
       true: "A task keeps running until its replacement's node has the image.",
       false: "As in Docker, a task stops without waiting for its replacement's image, room or check.",
@@ -235,7 +235,7 @@ export const labelTable = {
     value: ["auto", "swarm", "node"],
     change: "new tasks",
     help: "Where nodes get the service's image.",
-    page: "reference/image-distribution.md",
+    page: "reference/images.md",
     meanings: {
       auto: "Nodes fetch the image from each other if no registry has it.",
       swarm: "Tasks always run the managers' image, which nodes fetch from each other.",
@@ -399,7 +399,7 @@ export const labelTable = {
     value: ["true", "false"],
     change: "at once",
     help: "Whether a release must pass a trial in one batch of replicas before it replaces the others.",
-    page: "reference/rollouts.md",
+    page: "reference/releases.md",
     meanings: {
       true: "A release replaces one batch of working replicas, and the others once it has passed its trial.",
       false: "As in Docker, a release has no trial, and every restart gets the latest spec.",

@@ -1,8 +1,10 @@
 /** The rule that every difference is listed, and that every listed difference exists. */
 
 export interface Known {
-  /** Text from its entry in docs/reference/differences.md. */
+  /** Text from its entry in docs/reference/differences.md or, with `minor`, a description. */
   readonly row: string;
+  /** Why it is acceptable, for a difference that users would not notice and that the manual therefore omits. */
+  readonly minor?: string;
   /** Each must match a line of `differences()`, as a whole. */
   readonly lines: readonly RegExp[];
   /** The only cases that may show it. */
@@ -29,13 +31,13 @@ export function gone(known: readonly Known[], found: Found): string[] {
   );
 }
 
-/** Every known difference needs an entry in the manual, and every row in its section `heading` a known difference. */
+/** Every known difference needs an entry in the manual unless it is minor, and every row in its section `heading` a known difference. */
 export function undocumented(known: readonly Known[], manual: string, heading: string): string[] {
   const section = manual.split(/^## /m).find((text) => text.startsWith(`${heading}\n`));
   if (section === undefined) return [`the manual lacks the section "${heading}"`];
   const rows = section.split("\n").filter((line) => line.startsWith("| "));
   return [
-    ...known.filter(({ row }) => !manual.includes(row)).map(({ row }) => `the manual lacks "${row}"`),
+    ...known.filter(({ row, minor }) => !minor && !manual.includes(row)).map(({ row }) => `the manual lacks "${row}"`),
     ...rows
       .slice(1)
       .filter((line) => !known.some(({ row }) => line.includes(row)))

@@ -118,7 +118,7 @@ function cannotMove(swarm: Observer, task: Task): boolean {
     .some((one) => swarm.wasJustRefused(one) || (hasExited(one) && swarm.timesOf(one).ended >= drainedAt));
 }
 
-/** By the table in `docs/reference/orchestration.md`. */
+/** By "Node drains" in `docs/reference/releases.md`. */
 function mayNotStay(swarm: Observer, task: Task): boolean {
   const drained = swarm.recentNodes(task.nodeId).filter(isDraining);
   if (drained.length === 0) return false;

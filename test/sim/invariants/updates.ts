@@ -222,7 +222,7 @@ const rollbacksSkipHeldVersions: Invariant = (swarm, fail) => {
   });
 };
 
-/** Whether no reading of the table in `docs/reference/orchestration.md` makes the prerequisite ready. */
+/** Whether no reading of the table in `docs/reference/releases.md` makes the prerequisite ready. */
 function isUnready(swarm: Observer, other: Service): boolean {
   const tasks = swarm.historyOf(other.id);
   const recent = swarm.services.since(other.id, swarm.decidedSince);

@@ -16,7 +16,7 @@ test("a package is named as the distribution, or the first one that it resembles
   for (const [ids, name, source] of [
     ["raspbian debian", "procps", "with `apt-get install procps`"],
     ["rocky rhel centos fedora", "procps", "with `dnf install procps-ng`"],
-    ["rocky rhel centos fedora", "etcd-server", "with Skein's release, which includes it"],
+    ["rocky rhel centos fedora", "etcd-server", "with Skein's package, which includes it"],
     ["fedora", "etcd-server", "with `dnf install etcd`"],
     ["amzn fedora", "libnftables1", "with `dnf install nftables`"],
     ["constructor", "runc", "with the system's package manager"],

@@ -32,6 +32,7 @@ test("a listed difference that no case shows is reported", () => {
 test("the list and the manual's table must agree in both directions", () => {
   const table = (...rows: string[]) => ["## Seen", "| Skein |", "|---|", ...rows].join("\n");
   assert.deepEqual(undocumented(known, table("| a wider mask |"), "Seen"), []);
+  assert.deepEqual(undocumented([{ row: "a queue", minor: "it has no effect", lines: [] }], table(), "Seen"), []);
   assert.deepEqual(undocumented(known, table("| other |"), "Seen"), [
     'the manual lacks "a wider mask"',
     "nothing checks | other |",

@@ -1,6 +1,6 @@
 /**
  * The stored record of a service's rollout (`Service.rollout`): how to read it, and what a deploy does to it.
- * docs/reference/rollouts.md has the rules. This module is pure.
+ * docs/reference/releases.md has the rules. This module is pure.
  *
  *     event                                                 change
  *     a deploy or a rollback changes what runs, or where    a new rollout, with `batch` and `started` unless `passed`

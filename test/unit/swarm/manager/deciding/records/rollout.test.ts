@@ -1,4 +1,4 @@
-/** What a deploy does to a rollout's record, by rules 1, 2 and 4 of docs/reference/rollouts.md. */
+/** What a deploy does to a rollout's record, by rules 1, 2 and 4 of docs/reference/releases.md. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";

@@ -1,4 +1,4 @@
-/** Rule 5 of docs/reference/rollouts.md, for every state of a rollout's record. */
+/** Rule 5 of docs/reference/releases.md, for every state of a rollout's record. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
