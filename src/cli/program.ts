@@ -51,18 +51,18 @@ const groups: Record<string, Record<string, () => Promise<Command>>> = {
 };
 
 /** These commands act on the host where they run, whichever engine is selected. */
-const localCommands = ["start", "lab", "swarm", "takeover"];
+const localCommands = ["start", "lab", "swarm backup", "swarm restore", "takeover"];
 
 /** Passes `--host` and `--context` from before the subcommand on to it. */
 function applyGlobalOptions(program: Command, command: Command): void {
-  const [name = ""] = program.args;
-  const isLocal = localCommands.includes(name);
-  if (isLocal && process.platform !== "linux")
+  const [group] = program.args;
+  const name = localCommands.find((local) => local === group || local === `${group} ${command.name()}`);
+  if (name && process.platform !== "linux")
     throw invalid(`skein ${name} works on the host where it runs, and needs Linux`);
   for (const key of ["host", "context"] as const) {
     const value = program.opts<EngineFlags>()[key];
     if (value === undefined) continue;
-    if (isLocal && !command.options.some((option) => option.name() === key))
+    if (name && !command.options.some((option) => option.name() === key))
       throw invalid(`skein ${name} works on the host where it runs, and does not accept --${key}`);
     const differs = (level: Command | null) =>
       level?.getOptionValueSource(key) === "cli" && level.getOptionValue(key) !== value;

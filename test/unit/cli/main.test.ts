@@ -115,6 +115,15 @@ test("commands for the local host refuse another engine", async () => {
     assert.match((await skein(line)).stderr, /works on the host where it runs, and does not accept --/, line);
 });
 
+test("a client without Linux refuses only the commands for the local host", async () => {
+  const preload = join(dir, "darwin.cjs");
+  writeFileSync(preload, 'Object.defineProperty(process, "platform", { value: "darwin" });');
+  const onMac = (line: string) => skein(line, { NODE_OPTIONS: `--require=${preload}` });
+  assert.match((await onMac(`swarm backup ${dir}/x`)).stderr, /skein swarm backup works on the host .* needs Linux/);
+  await onMac(`swarm encryption -H ${host}`);
+  assert.equal(connections, 1, "it asks the engine");
+});
+
 test("stateful slots are listed over SSH, and the nodes that did not report are named", async () => {
   for (const line of ["service ls", "show service db"]) {
     const { code, stdout, stderr } = await skein(`-H ssh://127.0.0.1 ${line}`);
