@@ -2,6 +2,9 @@
  * Translates crun's start errors to runc's messages. Scripts and the Docker CLI depend on those: `docker run` uses them
  * to distinguish a missing command (127) from one that is not executable (126). Pure.
  *
+ * Some differences remain: crun reports `exec format error` as a line of JSON in the container's output, and fails on a
+ * mount point behind a dangling link. Seccomp profiles that differ only in an `errnoRet` share the first one's filter.
+ *
  * crun ends each message with the output of strerror(3), which starts with a capital letter.
  */
 

@@ -1,4 +1,9 @@
-/** Cron expressions with five fields, in UTC unless they begin with `CRON_TZ=ZONE`. Pure. */
+/**
+ * Cron expressions with five fields, in UTC unless they begin with `CRON_TZ=ZONE`. Pure.
+ *
+ * When daylight saving time begins or ends, a fixed time such as `30 2` is one tick: after the gap, or at its first
+ * occurrence. With `*` or a step in the minute or hour, every matching time that occurs is a tick.
+ */
 import { Cron } from "croner";
 
 export interface CronSchedule {

@@ -89,7 +89,10 @@ async function applyPlan({ target, lock, stack, plan }: AcceptedDeploy): Promise
   }
 }
 
-/** Gives an unchanged stack the user's registry credentials. Jobs are left out, because an update would run them. */
+/**
+ * Gives an unchanged stack the user's registry credentials. Jobs are left out, because an update would run them. Like
+ * any update, this replaces the target of `docker service rollback`.
+ */
 async function storeCredentials({ target, lock, plan }: AcceptedDeploy): Promise<void> {
   const skipped = plan.comparison.services.flatMap(({ name, after }) =>
     isBuildTag(deployedSpec(after, "").TaskTemplate.ContainerSpec.Image) || runsAtDeploy(after) ? name : [],

@@ -108,7 +108,10 @@ function objectIn(text: string): unknown {
   }
 }
 
-/** Calls a method such as "VolumeDriver.Mount", and decodes the response. */
+/**
+ * Calls a method such as "VolumeDriver.Mount", and decodes the response. A call that times out is not retried, because
+ * it may have had its effect.
+ */
 export async function callPlugin<T>(
   plugin: PluginEndpoint,
   method: string,

@@ -120,6 +120,7 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
         Debug: options.isDebug(),
         NFd: readdirSync("/proc/self/fd").length,
         OomKillDisable: cgroupVersion() === "1",
+        // Skein has none, but existing clients read the field.
         NGoroutines: 0,
         SystemTime: rfc3339Nano(ctx.clock.now()),
         LoggingDriver: ctx.defaults.log.Type,

@@ -62,6 +62,7 @@ const always: Record<string, string> = {
     mq_notify mq_open mq_timedreceive mq_timedreceive_time64 mq_timedsend mq_timedsend_time64 mq_unlink msgctl
     msgget msgrcv msgsnd rseq semctl semget semop semtimedop semtimedop_time64 set_robust_list shmat shmctl
     shmdt shmget`,
+  // Seccomp cannot inspect the arguments of `socketcall`, so only AppArmor restricts 32-bit programs' sockets.
   sockets: `accept accept4 bind connect getpeername getsockname getsockopt listen recv recvfrom recvmmsg recvmmsg_time64
     recvmsg send sendmmsg sendmsg sendto setsockopt shutdown socketcall`,
 };

@@ -7,6 +7,7 @@ import type { LockRequest } from "../../base/stacks/types.ts";
 import type { ControlApi } from "../types.ts";
 import { decodeLock, LOCK_PREFIX, type LockRecord, lockRecordName, type ReleaseSource } from "./records.ts";
 
+/** Assumes that the managers' clocks agree within 30 s. Otherwise a renewed lease can look expired. */
 const LEASE_MS = 45_000;
 /** Clients poll more often, to notice a takeover. */
 const RENEWAL_MS = 10_000;

@@ -37,6 +37,7 @@ const releaseRecord = z.looseObject({
   restores: z.object({ number: z.number(), isPartial: z.boolean() }).optional(),
   /** The services that a rollback has left on a later release by the user's choice. */
   excluded: z.array(z.string()).optional(),
+  /** `interrupted`: the client ended while it applied the changes, or the next release began before a result. */
   result: z.enum(["ready", "failed", "interrupted"]).optional(),
   /** All of the stack's services after the changes. Absent before that, and once the release is too old. */
   services: z.array(savedService).optional(),

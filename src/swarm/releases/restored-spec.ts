@@ -68,7 +68,10 @@ const dataMountsOf = (spec: ServiceSpec | undefined): Mount[] =>
 export const hasData = (service: Service): boolean =>
   stays(service) || (!isPinTurnedOff(service) && dataMountsOf(service.spec).length > 0);
 
-/** The release's mounts at paths where nothing is mounted now. Its code needs them. */
+/**
+ * The release's mounts at paths where nothing is mounted now. Its code needs them. Only a deploy removes one again,
+ * because it may have new data by then.
+ */
 function returningMounts(present: ServiceSpec, saved: readonly Mount[]): Mount[] {
   const pathOf = ({ target }: Mount) => posix.resolve("/", target);
   const mounted = mountsOf(present).map(pathOf);

@@ -7,6 +7,7 @@ import { swarmServiceName } from "./inputs.ts";
 import { stackServiceKey } from "../../../base/compose-names.ts";
 import { anything, list, str, struct } from "../../../base/go-json.ts";
 
+/** Holds the settings that the stack format lacks. `docker stack deploy` ignores it; only `skein deploy` applies it. */
 export const EXTENSION_KEY = "x-skein-container-spec";
 
 const isEmpty = (value: unknown): boolean => typeof value === "object" && Object.keys(value ?? {}).length === 0;

@@ -9,7 +9,7 @@ import { hostNames } from "../network/network-owner.ts";
 
 const MAX_OUTPUT = 4096;
 
-/** Runs a health probe; when the signal aborts, the probe is killed. */
+/** Runs a health probe, without Docker's noisy `exec_…` events. When the signal aborts, the probe is killed. */
 export async function runProbe(
   ctx: EngineContext,
   container: Container,

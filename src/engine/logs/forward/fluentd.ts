@@ -97,6 +97,7 @@ function isAck(reply: Buffer, chunk: string): boolean {
 
 export const fluentd: LogDriver = {
   options: [
+    // The `fluentd-async` switches have no effect, because a container never waits for the connection.
     ...["fluentd-address", "fluentd-async", "fluentd-async-connect", "fluentd-async-reconnect-interval"],
     ...["fluentd-buffer-limit", "fluentd-max-retries", "fluentd-request-ack", "fluentd-retry-wait"],
     ...["fluentd-sub-second-precision", "fluentd-read-timeout", "fluentd-write-timeout"],

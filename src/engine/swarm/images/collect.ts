@@ -17,6 +17,7 @@ export async function collectImages(
   const fetched = (await host.store.list()).filter(isOnlyFetched);
   if (fetched.length === 0) return;
   const { named, pinned } = await askUses(host, fetched);
+  // Unlike a prune, this drops the images that only stored releases need.
   const needed = new Set([...named, ...pinned]);
   const unneeded = new Set(fetched.map(({ id }) => id).filter((id) => !needed.has(id)));
   if (unneeded.size === 0) return;

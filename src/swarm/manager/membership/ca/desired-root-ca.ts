@@ -49,6 +49,7 @@ function checkRoot({ certPem, keyPem }: RootCa, now: number): void {
     if (!matches) throw refuse("certificate key mismatch");
     if (keyPem !== "") checkKeyKind(keyPem);
     if (splitPem(certPem).length > 1) throw refuse("the desired CA certificate cannot contain multiple certificates");
+    // Docker accepts a root that another CA has signed, but OpenSSL trusts only chains that end in a self-signed one.
     if (!isIssuedBy(certPem, certPem)) throw new Error("it is not a self-signed CA certificate");
     if (notAfter - now < MIN_ROOT_LIFE_MS) throw refuse("CA certificate expires too soon");
   } catch (error) {
