@@ -1,5 +1,7 @@
 /**
- * What recording the services costs a node, and how long `skein top` takes for a week. docs/benchmarks.md has the method.
+ * What recording the services costs a node, and how long `skein top` takes for a week.
+ * The recorder runs for two minutes in a process of its own, on the tasks' cgroups, and all its CPU time counts. Each
+ * stored row has a busy service's values. The targets with 60 services are 0.3 % of a CPU, 50 MB and one second.
  * The argument 6 or 60 selects one number of services.
  */
 import assert from "node:assert/strict";

@@ -1,6 +1,9 @@
 /**
  * Makes the daemon wait for the units that precede docker.service. That unit follows skeind.service, so systemd itself would start
  * containers before a disk that is ordered before Docker. systemd is asked at each start, because any unit can add such an order.
+ *
+ * systemd cannot give one unit the dependencies of another, and a generator cannot see what other generators make of
+ * /etc/fstab.
  */
 import { execFile } from "node:child_process";
 import { join } from "node:path";

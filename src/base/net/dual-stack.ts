@@ -20,7 +20,10 @@ export interface DualStackPool {
   readonly ipRange?: string;
 }
 
-/** Returns undefined for a single-stack network, and if the IPv6 range is smaller than the IPv4 subnet. */
+/**
+ * Returns undefined for a single-stack network, and if the IPv6 range is smaller than the IPv4 subnet. A dual-stack
+ * network has one subnet per family, so only the first of each counts.
+ */
 export function dualStackOf(pools: readonly DualStackPool[]): DualStack | undefined {
   let v4: Subnet | undefined;
   let v6: Subnet | undefined;

@@ -1,4 +1,10 @@
-/** What differs when the daemon runs in a user namespace, such as that of an unprivileged LXC container. */
+/**
+ * What differs when the daemon runs in a user namespace, such as that of an unprivileged LXC container.
+ *
+ * Some limits remain there. `--oom-score-adj` below the daemon's and `--ulimit` above it fail a start, `--device` works
+ * only under the device's own path, and users and files need IDs that the namespace maps. A large nftables table may
+ * need a higher `net.core.wmem_max` on the host.
+ */
 import { readFileIfAny } from "../../base/storage/file.ts";
 
 const MAX_GROUP = 2 ** 31 - 1;

@@ -5,6 +5,8 @@
  * it (rendezvous hashing). The result depends only on the set of tasks, so all hosts agree without coordination, and a
  * task that comes or goes moves only its own buckets. Tasks are scored by slot, so a replacement inherits the clients
  * of its predecessor. Every version of Skein must compute the same result.
+ *
+ * With more than about 100 tasks, each has so few buckets that the shares become uneven.
  */
 import { crc32 } from "node:zlib";
 import { familyOf, toBytes } from "../../kernel/sockets/inet.ts";

@@ -2,6 +2,8 @@
  * Chooses the path of each port of the routing mesh. Rules that were written for Docker expect the mesh on
  * docker_gwbridge, so a port uses the ingress veth only if they treat both paths alike. When in doubt it takes Docker's
  * path, which is slower but also preserves the client's address. Pure.
+ *
+ * Rules in OUTPUT and PREROUTING are not examined.
  */
 import { USER_CHAIN } from "../../kernel/netfilter/forward-policy.ts";
 import { OPERATOR_TABLE } from "../balancer/user-chain.ts";

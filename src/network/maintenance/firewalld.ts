@@ -5,6 +5,8 @@
  *
  * Zone membership is runtime configuration and is lost when firewalld starts or reloads. Both recreate its nftables
  * table, which is how they are detected. `firewall-cmd` takes half a second, so it is called once per such change.
+ *
+ * With its iptables backend, firewalld has no such table and is not detected.
  */
 import { execFile } from "node:child_process";
 import { Mutex } from "../../base/async.ts";

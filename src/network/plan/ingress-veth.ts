@@ -11,6 +11,8 @@
  * the host's. The node's address on the network stays with the sandbox, which receives the replies of Docker's tasks.
  * The veth's MAC is the sandbox's with one more bit set, and is announced in the node's mesh entry; two ports with the
  * same MAC on one bridge would take each other's frames.
+ *
+ * The veth exists because the detour through `ingress_sbox` costs more than all firewall rules together.
  */
 import { formatSubnet, parseCidr } from "../../base/net/address.ts";
 import { parseOverlay } from "../drivers/overlay.ts";

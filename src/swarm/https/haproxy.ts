@@ -1,4 +1,9 @@
-/** Renders the files of HAProxy's configuration. Pure. */
+/**
+ * Renders the files of HAProxy's configuration. Pure.
+ *
+ * HAProxy's buffer (`tune.bufsize`) limits a message's headers to 31 KiB, and its default `tune.http.maxhdr` to about
+ * 100 lines. Connections that predate a reload are closed a day after it (`hard-stop-after`).
+ */
 import { hash } from "node:crypto";
 import { nameOf } from "../status/names.ts";
 import { accountThumbprint } from "./certificate.ts";

@@ -1,6 +1,8 @@
 /**
  * Translates the labels in which Compose records a container's images. It replaces the container when they differ from
  * what the engine reports, and the engines identify the same image differently.
+ *
+ * A user who changes between Compose 5.4 or later and an earlier version still gets the containers replaced once.
  */
 import { compareVersions } from "../../base/process/programs.ts";
 import type { InspectedContainer } from "../inventory.ts";

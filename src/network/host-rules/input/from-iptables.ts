@@ -146,6 +146,7 @@ const extensions: Readonly<Record<string, (given: Options, perClient: PerClient)
     const seconds = Number(given("--seconds"));
     // Without a count, the rule asks whether another rule has seen the client, as port knocking does.
     if (!(hits > 1 && seconds > 0)) return undefined;
+    // The copy cannot read the module's list, so the count becomes a rate of its own.
     return perClient(`limit rate over ${Math.ceil((hits * 3600) / seconds)}/hour burst ${hits - 1} packets`, seconds);
   },
   policy: (given) => `meta ipsec ${given("--pol") === "none" ? "missing" : "exists"}`,
