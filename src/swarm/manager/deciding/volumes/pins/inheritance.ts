@@ -8,11 +8,12 @@ import type { Transaction } from "../../../../store/transaction.ts";
 import { isBindPath, writtenStorage } from "../../../../volumes/storage.ts";
 import { nextTaskOf } from "../../plan/tasks/task.ts";
 import { modelTask, stays } from "../../records/pinned.ts";
-import { allPins, changePins, editPins, pinAfter, pinsOfName, tasksAtPin } from "../../records/volume.ts";
+import { allPins, changePins, editPins, pinAfter, pinsOfName } from "../../records/volume.ts";
 import { excludesNode, hasEverStarted, mayRunOn, ownsVolume } from "./pins.ts";
 import type { Reader } from "../../../../store/memory.ts";
 import { commonStorage, successorKey } from "./successors.ts";
-import { writingVersion } from "../writers/waits.ts";
+import { holdsDatabase } from "../writers/servers.ts";
+import { withoutOldCopies } from "./copies-in-use.ts";
 
 const setSuccessorKeys = (tx: Transaction, name: string, keyOf: (pin: VolumePin) => string): void =>
   changePins(tx, pinsOfName(name, tx), (pin) => ({ ...pin, successorKey: keyOf(pin) }));
@@ -31,23 +32,24 @@ export function formerNameOf(service: Service, view: Reader): string | undefined
 }
 
 /**
- * The pins that an heir takes over: those of the service that first used the volume, unless that copy is idle, and the service
- * `formerName` was still running on one of its own. Unrelated services often bind the same path, so that has no such owner.
+ * The pins that an heir takes over: those of the service that first used the volume, unless another copy is in use, and then
+ * those of the service `formerName` on that copy. Unrelated services often bind the same path, so that has no such owner.
  */
 function pinsToInherit(
   { source, pins }: PinRecord,
-  name: string,
+  heir: Service,
   formerName: string | undefined,
   view: Reader,
 ): VolumePin[] {
+  const name = nameOf(heir);
   const former = pins.filter(({ serviceName }) => serviceName === formerName);
   if (isBindPath(source)) return former;
   const owned = pins.filter(({ serviceName }) => serviceName !== name && ownsVolume(pins, serviceName));
-  const isApart = (pin: VolumePin) => !pin.provisional && owned.every(({ nodeId }) => nodeId !== pin.nodeId);
-  const wasInUse = former.length > 0 && former.every(isApart) && former.some((pin) => tasksAtPin(pin, view).length > 0);
-  const isIdle = (pin: VolumePin) =>
-    tasksAtPin(pin, view).length === 0 && !pin.mounts.some((mount) => writingVersion(pin, mount, view));
-  return wasInUse && owned.every(isIdle) ? former : owned;
+  // Without a database, the first user's own successor would start on the other copy at once, instead of waiting.
+  if (owned.every((pin) => former.includes(pin) && !pin.mounts.some(holdsDatabase))) return owned;
+  const reachable = pins.filter((pin) => owned.includes(pin) || !excludesNode(modelTask(heir), pin, view));
+  const current = withoutOldCopies(reachable, name, view);
+  return owned.some((pin) => current.includes(pin)) ? owned : former.filter((pin) => current.includes(pin));
 }
 
 /** Copies the pins of removed services to `heir`, which continues the service `formerName`, or has waited for it. */
@@ -58,7 +60,7 @@ function inheritVolumePins(tx: Transaction, heir: Service, formerName?: string):
   const inherited: VolumePin[] = [];
   for (const record of tx.all("pin")) {
     const { source, pins: named } = record;
-    const owned = pinsToInherit(record, name, formerName, tx);
+    const owned = pinsToInherit(record, heir, formerName, tx);
     if (owned.some(({ serviceName }) => tx.byName("service", serviceName))) continue;
     const slots = new Set(named.filter(({ serviceName }) => serviceName === name).map(({ slot }) => slot));
     // A service that only followed the removed one's pins, such as a sidecar, does not become the owner.

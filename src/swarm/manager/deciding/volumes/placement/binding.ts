@@ -9,6 +9,7 @@ import { isBindPath, writtenStorage } from "../../../../volumes/storage.ts";
 import { isJob } from "../../../common/tasks.ts";
 import { pinsOn } from "../../records/volume.ts";
 import { hostPorts } from "../../scheduler/nodes.ts";
+import { withoutOldCopies } from "../pins/copies-in-use.ts";
 import { databasePins } from "../pins/directories.ts";
 import { groupMembers, groupVolumes } from "../pins/groups.ts";
 import {
@@ -20,8 +21,6 @@ import {
 } from "../../records/pinned.ts";
 import { boundBy, excludesNode, sharesVolumesWithReplicas } from "../pins/pins.ts";
 import { databaseMounts, separatesReplicas } from "../writers/replicas.ts";
-import { holdsDatabase } from "../writers/servers.ts";
-import { writingVersion } from "../writers/waits.ts";
 
 export interface Binding {
   /** The task with only the mounts that decide its node. Before its first pin, those may include its group's volumes. */
@@ -69,20 +68,6 @@ function replicasShareNode(
   if (new Set(own.map(({ nodeId }) => nodeId)).size > 1) return false;
   if (databaseMounts(task, service, view).some(({ isLikely }) => isLikely)) return false;
   return members.length > 0 || (isSingle(own) && !isJob(service));
-}
-
-/** Where another service writes to a source, a copy that nothing uses is an old one. A database yields only to a database. */
-function withoutOldCopies(pins: readonly VolumePin[], name: string, view: Reader): VolumePin[] {
-  const hasDatabase = ({ mounts }: VolumePin) => mounts.some(holdsDatabase);
-  const live = pins.filter(
-    (pin) => pin.serviceName !== name && !pin.provisional && pin.mounts.some((it) => writingVersion(pin, it, view)),
-  );
-  return pins.filter((pin) => {
-    const current = live.filter(({ source }) => source === pin.source);
-    if (pin.serviceName === name || current.some(({ nodeId }) => nodeId === pin.nodeId)) return true;
-    const copy = pins.filter(({ source, nodeId }) => source === pin.source && nodeId === pin.nodeId);
-    return !(copy.some(hasDatabase) ? current.some(hasDatabase) : current.length > 0);
-  });
 }
 
 /** Unrelated services mount the same paths, so a new slot follows only a database in one, or its own single replica. */

@@ -412,6 +412,24 @@ test("a stack that was down when its node was lost and removed does not start em
   assert.match(errors(world, again), /skein hosts remove \S+ --lost/);
 });
 
+for (const when of ["before", "after"])
+  test(`a renamed database does not inherit the idle copy of a service that is removed ${when} the rename`, async (t) => {
+    const world = await databaseSwarm(t);
+    const idle = await world.deploy({ name: "idle" });
+    const elsewhere = `node.id!=${world.task(idle).nodeId}`;
+    await world.update(idle, scale(0));
+    const db = await world.deploy({ constraints: [elsewhere] });
+    const { nodeId } = world.task(db);
+    if (when === "before") await remove(world, idle);
+    const renamed = await world.deploy({ name: "renamed" });
+    if (when === "after") await remove(world, idle);
+    await world.run(60_000);
+    assert.deepEqual(runningOn(world, renamed), []);
+    await remove(world, db);
+    await world.run(60_000);
+    assert.deepEqual(runningOn(world, renamed), [nodeId]);
+  });
+
 test("a client can ask beforehand whether further replicas would wait, also for a removed service", async (t) => {
   const world = await databaseSwarm(t);
   const wouldWait = ({ id, spec }: Service) => {
