@@ -74,7 +74,7 @@ before(async () => {
   lab = await TestLab.up("lost", "10.49.14.0/24", { names: ["manager", "second", "third"] });
   await lab.swarm();
   await lab.promote("manager", "second", "third");
-  for (const name of ["settings", "shop"]) mkdirSync(join(scratch, name));
+  for (const name of ["settings", "shop", "trial"]) mkdirSync(join(scratch, name));
   writeFileSync(
     join(scratch, "config.json"),
     JSON.stringify({ cliPluginsExtraDirs: [join(bundledDir(), "cli-plugins")] }),
@@ -84,6 +84,9 @@ before(async () => {
   await shell("for node in manager second; do docker node update --availability pause $node; done");
   assert.doesNotMatch(await shell("cd shop && skein deploy --yes # on third"), /failed to copy/);
   rmSync(join(scratch, "shop"), { recursive: true });
+  const trial = { services: { db: server("data") }, volumes: { data: {} } };
+  writeFileSync(join(scratch, "trial/compose.yaml"), stringify(trial));
+  await shell("cd trial && skein deploy --yes # on third");
   await shell(CREATE_STAGING);
   await eventually("staging runs", async () => (await replicas("staging")) === "1/1");
   await shell("docker service rm shop_staging");
@@ -147,6 +150,11 @@ test("a second run finishes an interrupted one: it restores, starts in order, an
 test("a stopped service has its data when it is started", async () => {
   await shell("skein compose -p shop start idle");
   assert.equal(await files("idle"), "[restored]");
+});
+
+test("a project that waits for the removed host starts afresh after down --volumes", async () => {
+  assert.match(await shell("skein compose -p trial down --volumes --yes 2>&1"), /trial_db\.1 gives up trial_data/);
+  await shell("cd trial && skein deploy --yes --timeout 1m");
 });
 
 test("the last lines' commands bring back the others, after the host's removal", async () => {

@@ -6,13 +6,13 @@ import { dict, int, list, optional, str, struct } from "../../base/go-json.ts";
 import { formatSize } from "../../base/size.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { retryOnError } from "../../base/time/repeat.ts";
-import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
+import type { StatefulSlotList, StatefulSlotView } from "../../swarm/volumes/slot-views.ts";
 import type { OldCopyList } from "../../swarm/volumes/transfers.ts";
 import { projectRecordName, readProjectRecord } from "../deploy/project-record.ts";
 import { filterQuery, PARALLEL_NODES, readDecoded } from "../deploy/survey.ts";
 import { ADOPTION_PREFIX } from "../../base/stacks/uses.ts";
 import { table } from "../show/table.ts";
-import { sortVolumes, type VolumeClaims, volumeNamesIn } from "./own-volumes.ts";
+import { lostSlots, sortVolumes, type VolumeClaims, volumeNamesIn } from "./own-volumes.ts";
 
 /** A node removes the containers of a removed service a moment after their tasks have ended. */
 const IN_USE_MS = 30_000;
@@ -30,6 +30,8 @@ export interface VolumeDeletion {
 
 export interface VolumePlan {
   readonly deletions: readonly VolumeDeletion[];
+  /** The slots that give up their volumes on removed nodes. */
+  readonly lost: readonly StatefulSlotView[];
   /** Why each of the other volumes stays. */
   readonly kept: ReadonlyMap<string, string>;
   /** What could not be searched. */
@@ -58,10 +60,11 @@ export async function planVolumes(target: EngineAddress, claims: Omit<VolumeClai
       }
     }),
   );
-  const { own, kept } = sortVolumes(lists.flat(), {
+  const allClaims = {
     ...claims,
     slots: slots.flatMap(({ serviceId, volumes }) => volumes.map(({ source }) => ({ serviceId, source }))),
-  });
+  };
+  const { own, kept } = sortVolumes(lists.flat(), allClaims);
   const deletions: VolumeDeletion[] = [];
   for (const [engine, volumes] of Map.groupBy(own, (volume) => volume.engine)) {
     const usage = volumeList(await call(engine, { path: "/system/df?type=volume", timeoutMs: 0 }), "").Volumes;
@@ -84,6 +87,7 @@ export async function planVolumes(target: EngineAddress, claims: Omit<VolumeClai
   return {
     // The old copies go first, because only their volumes show whose they are.
     deletions: [...oldCopies, ...deletions].sort((first, second) => first.name.localeCompare(second.name)),
+    lost: lostSlots(slots, allClaims),
     kept,
     gaps: [...gaps].map(([name, reason]) => `${name} was not searched for volumes: ${reason}`),
   };

@@ -11,6 +11,8 @@ import { DockerClients } from "../deploy/clients.ts";
 import type { ComposeFlags } from "../deploy/compose.ts";
 import { filterQuery, readDecoded } from "../deploy/survey.ts";
 import { writeStdout } from "../output.ts";
+import { requestRelease } from "../service-release.ts";
+import type { SlotName } from "../volume-moves.ts";
 import { deleteVolumes, deletionTable, forgetProject, planVolumes } from "./down-volumes.ts";
 import { isOfProject, mountingService } from "./own-volumes.ts";
 import { type DeployedProject, isStoppable, locateDeployed, stackMembers } from "./project.ts";
@@ -36,6 +38,9 @@ export async function takeDown(target: EngineAddress, flags: ComposeFlags & Down
   if (plan) {
     const { deletions, kept, gaps } = plan;
     for (const [volume, reason] of kept) control.say(`${volume} stays, because ${reason}`);
+    for (const { name: slot, volumes } of plan.lost)
+      for (const { source, node } of volumes)
+        control.say(`${slot} gives up ${source} on the removed node ${node?.name}`);
     for (const gap of gaps) control.say(`warning: ${gap}`);
     writeStdout(deletions.length > 0 ? deletionTable(deletions) : `No volume of ${name} was found.\n`);
     if (deletions.length > 0 && !flags.yes)
@@ -46,6 +51,7 @@ export async function takeDown(target: EngineAddress, flags: ComposeFlags & Down
     services.filter((service) => isOfProject(service, name)),
     clients,
     control,
+    plan ? plan.lost : [],
   );
   if (!plan) return;
   const failures = [...(await deleteVolumes(plan.deletions, control.say)), ...plan.gaps];
@@ -69,6 +75,7 @@ async function removeStack(
   services: readonly ReturnType<typeof mountingService>[],
   clients: DockerClients,
   control: ServiceControl,
+  lost: readonly SlotName[],
 ): Promise<void> {
   const { target, stack } = project;
   const query = filterQuery({ label: [`${STACK_LABEL}=${stack.name}`] });
@@ -81,6 +88,10 @@ async function removeStack(
   const members = [...project.members, ...others].filter((member) => isStoppable(project, member));
   // A node that is down stops the tasks when it returns.
   await stopInOrder(control, members).catch((error) => control.say(`warning: ${messageOf(error)}`));
+  // A release needs the services, and would start them if they were not stopped.
+  const released = lost.map(({ service, slot }) => ({ service, slot }));
+  if (released.length > 0)
+    await requestRelease(target, released, false, false).catch((error) => control.say(`warning: ${messageOf(error)}`));
   // The one-offs would keep the stack's networks and secrets in use.
   for (const { ID } of services.filter(({ Spec }) => Spec.Labels[STACK_LABEL] === undefined))
     await call(target, { method: "DELETE", path: `/services/${ID}` }).catch((error) => {

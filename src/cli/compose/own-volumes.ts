@@ -2,6 +2,7 @@
 import { projectOfVolume } from "../../base/compose-names.ts";
 import { type Decoded, dict, list, str, struct } from "../../base/go-json.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
+import type { StatefulSlotView } from "../../swarm/volumes/slot-views.ts";
 
 const mount = struct({ Type: str, Source: str, VolumeOptions: struct({ Labels: dict(str) }) });
 export const mountingService = struct({
@@ -71,4 +72,16 @@ export function sortVolumes<Volume extends { name: string; labels: Readonly<Reco
   }
   // After a move, a volume's name is on several nodes.
   return { own: own.filter(({ name }) => !kept.has(name)), kept };
+}
+
+/** The slots that wait for a removed node, and have only volumes of the project there. No node can delete those. */
+export function lostSlots(slots: readonly StatefulSlotView[], claims: VolumeClaims): StatefulSlotView[] {
+  return slots.flatMap((slot) => {
+    const volumes = slot.volumes.filter(({ node, pin }) => node?.state === "removed" && pin !== "none");
+    const { own } = sortVolumes(
+      volumes.map(({ source }) => ({ name: source, labels: {} })),
+      claims,
+    );
+    return volumes.length > 0 && own.length === volumes.length ? { ...slot, volumes } : [];
+  });
 }

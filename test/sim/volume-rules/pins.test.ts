@@ -176,6 +176,22 @@ script("a removed service's pins end with their node", { a: database }, async (w
 });
 
 script(
+  "a service that waits for a removed node does so again after its own removal",
+  { a: database },
+  async (world) => {
+    const { machine, name } = world.cluster.host(world.homeOf("a"));
+    await world.play({ do: "scale", service: "a", replicas: 0 });
+    machine.volumes.clear();
+    await world.play({ do: "rejoin", host: name }, { do: "deploy" });
+    assert.match(world.shown("a"), /^waiting for removed node/);
+    await world.play({ do: "stack rm" }, { do: "deploy" });
+    assert.match(world.shown("a"), /^waiting for removed node/);
+    await world.play({ do: "release", service: "a" });
+    assert.equal(world.nodesOf("a").length, 1);
+  },
+);
+
+script(
   "without a pin, a replacement prefers its predecessor's node and reports leaving it",
   { a: { ...database, stay: false }, b: { replicas: 3 } },
   async (world) => {

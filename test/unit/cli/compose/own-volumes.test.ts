@@ -1,7 +1,8 @@
 /** Which volumes `skein compose down --volumes` deletes. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { mountingService, sortVolumes } from "../../../../src/cli/compose/own-volumes.ts";
+import { lostSlots, mountingService, sortVolumes } from "../../../../src/cli/compose/own-volumes.ts";
+import type { SlotNodeState, StatefulSlotView } from "../../../../src/swarm/volumes/slot-views.ts";
 
 const ADOPTED = "a".repeat(64);
 const inStack = (name: string) => ({ "com.docker.stack.namespace": name });
@@ -49,4 +50,30 @@ test("only the project's own volumes are deleted, and none that is external or t
     lent: "the service blog_web mounts it",
     "lent-1": "the service blog_web mounts it",
   });
+});
+
+test("a slot gives up its volumes on a removed node only if all of them are the project's", () => {
+  const slot = (name: string, state: SlotNodeState, ...sources: string[]): StatefulSlotView => ({
+    name,
+    service: name,
+    serviceId: name,
+    slot: 1,
+    pinnedBy: ["default"],
+    volumes: sources.map((source) => {
+      const node = { id: "one", name: "one", state };
+      return { source, kind: "local", node, pin: "pinned", otherCopies: [], oldCopies: [] };
+    }),
+  });
+  const slots = [
+    slot("lost", "removed", "shop_data"),
+    slot("down", "down", "shop_data"),
+    slot("external", "removed", "shop_data", "archive"),
+    slot("stranger", "removed", "blog_data"),
+  ];
+  const declared = ["shop_data", "archive"].map((name) => ({ name, external: name === "archive" }));
+  const lost = lostSlots(slots, { project: "shop", declared, services: [], slots: [] });
+  assert.deepEqual(
+    lost.map(({ name }) => name),
+    ["lost"],
+  );
 });

@@ -117,8 +117,7 @@ export function removeServiceWithData(tx: Transaction, service: Service, wall: n
   rememberPin(tx, service);
   dropKeptPins(tx, service.keptVolumes);
   passOnPins(tx, service);
-  const own = pinsOfName(nameOf(service), tx);
-  if (own.length > 0) dropLeftoverPins(tx, (pin) => own.includes(pin) && !tx.get("node", pin.nodeId));
+  if (pinsOfName(nameOf(service), tx).length > 0) dropLeftoverPins(tx);
   if (pinnedSources(modelTask(service)).length > 0) updateReaders(tx, wall);
 }
 
@@ -127,13 +126,13 @@ export function removeServiceWithData(tx: Transaction, service: Service, wall: n
  * deploy waits for a restore instead of starting empty.
  */
 export function dropPinsOfNode(tx: Transaction, { id, hasLeft, status }: Node): void {
-  if (hasLeft || status?.state !== NodeStatus_State.DOWN) dropLeftoverPins(tx, ({ nodeId }) => nodeId === id);
+  if (hasLeft || status?.state !== NodeStatus_State.DOWN) dropLeftoverPins(tx, id);
 }
 
-/** Also ends the oldest pins of removed services, if there are too many. */
-function dropLeftoverPins(tx: Transaction, isGivenUp: (pin: VolumePin) => boolean): void {
+/** Ends the pins that removed services have on that node, and their oldest ones if there are too many. */
+function dropLeftoverPins(tx: Transaction, givenUpNodeId?: string): void {
   const leftover = allPins(tx).filter(({ serviceName }) => !tx.byName("service", serviceName));
-  const kept = inForce(leftover, tx).filter((pin) => isHeldPin(pin) || !isGivenUp(pin));
+  const kept = inForce(leftover, tx).filter((pin) => isHeldPin(pin) || pin.nodeId !== givenUpNodeId);
   const changedAt = memoize(({ source }: VolumePin) => Number(versionOf(pinRecordOf(source, tx))));
   if (kept.length > MAX_LEFTOVER_PINS) kept.sort((a, b) => changedAt(b) - changedAt(a)).splice(MAX_LEFTOVER_PINS);
   endPins(tx, [...new Set(leftover).difference(new Set(kept))]);
