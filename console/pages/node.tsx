@@ -7,7 +7,7 @@ import type { Finding } from "../../src/diagnostics/health/types.ts";
 import type { StatusView } from "../../src/diagnostics/inspect/types.ts";
 import type { NodeRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
-import type { StatefulSlotList } from "../../src/swarm/volumes/slot-views.ts";
+import type { StatefulSlotList, StatefulSlotView } from "../../src/swarm/volumes/slot-views.ts";
 import { useApi, useQuietApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { Opener } from "../components/action.tsx";
@@ -75,7 +75,7 @@ function Known({ node }: { readonly node: NodeRow }) {
       <div class="head">
         <h1>{node.name}</h1>
         <NodeState node={node} />
-        {operates && <Buttons node={node} isAdmin={isAdmin} dataWarnings={pinnedDataWarnings(pinned)} />}
+        {operates && <Buttons node={node} isAdmin={isAdmin} pinned={pinned} />}
       </div>
       <Findings findings={findings} linked={false} />
       <dl class="facts">
@@ -246,11 +246,11 @@ function Containers({ node, usage }: { readonly node: NodeRow; readonly usage: R
 function Buttons({
   node,
   isAdmin,
-  dataWarnings,
+  pinned,
 }: {
   readonly node: NodeRow;
   readonly isAdmin: boolean;
-  readonly dataWarnings: readonly string[];
+  readonly pinned: readonly StatefulSlotView[] | undefined;
 }) {
   const [request, setRequest] = useState<RequestedChange>();
   const { availability, id, name, role } = node;
@@ -304,7 +304,7 @@ function Buttons({
               act: "remove",
               title: `Remove ${name} from the swarm`,
               command: `docker node rm ${reference}`,
-              loses: [...dataWarnings, "The node must join again to return to the swarm."],
+              loses: [...pinnedDataWarnings(pinned, reference), "The node must join again to return to the swarm."],
               done: () => navigate("/nodes"),
             })
           }
