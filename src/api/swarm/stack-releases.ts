@@ -44,11 +44,16 @@ function presentResult(control: ControlApi, stack: string, awaited: readonly str
   return verdicts.every(({ state }) => state === "ready") ? "ready" : undefined;
 }
 
-/** The stack's releases. If no client has reported the latest one's result, the services' verdicts give it. */
+/**
+ * The stack's releases. If no client has reported the latest one's result, the services' verdicts give it. A client that
+ * still holds its lock may yet take a failure back.
+ */
 export function judgedReleases(control: ControlApi, stack: string, now: number): ReleaseRecord[] {
   const releases = storedReleases(control, stack);
   const latest = releases.at(-1);
-  if (!latest || latest.result || liveLock(control, stack, now)?.id === latest.lock) return releases;
+  if (!latest || latest.result === "ready") return releases;
+  if (liveLock(control, stack, now)?.id === latest.lock) return releases.with(-1, { ...latest, result: undefined });
+  if (latest.result) return releases;
   const result = latest.services ? presentResult(control, stack, latest.awaited, now) : "interrupted";
   return releases.with(-1, { ...latest, result });
 }

@@ -135,7 +135,7 @@ export class DeployLock implements AsyncDisposable {
     if (this.#release !== undefined) await this.#persist("lock", { ...this.#request, step: "renew" });
   }
 
-  /** Stores the release's result, if there is a release. That fails if another client has taken over. */
+  /** Stores the release's result, if there is a release. It replaces an earlier one, and fails if another client has taken over. */
   async finish(result: "ready" | "failed"): Promise<void> {
     if (this.#release !== undefined) await this.#persist(...this.#report(result));
   }

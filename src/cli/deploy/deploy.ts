@@ -125,10 +125,7 @@ async function attemptDeploy(target: EngineAddress, flags: DeployFlags) {
     if (!flags.yes) await lock.confirm(`Deploy ${name}?`);
     if (!(await isPlanCurrent(target, plan))) return "outdated";
   }
-  const checkPages = await beginPageCheck(target, name, plan.comparison.services, {
-    timeoutMs: flags.timeout,
-    signal: lock.signal,
-  });
+  const checkPages = await beginPageCheck(target, name, plan.comparison.services, lock, flags.timeout);
   await images.setTags();
   await applyDeploy({ target, flags, lock, stack, plan, paths });
   await addToProjectRecord(target, stack, {

@@ -2,6 +2,7 @@
 import { call, type EngineAddress, EngineRefusal } from "../../base/engine-client.ts";
 import { messageOf } from "../../base/errors.ts";
 import { printableLine, shellWord } from "../../base/quoting.ts";
+import type { DeployLock } from "../../base/stacks/deploy-lock.ts";
 import { listReleases } from "../../base/stacks/running.ts";
 import type { ComparedService } from "../../base/stacks/types.ts";
 import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
@@ -29,6 +30,8 @@ export interface PageWatch {
   readonly followsFailure?: boolean;
   readonly read: () => Promise<readonly FirstPage[]>;
   readonly print: (line: string) => void;
+  /** Called once, as soon as an awaited page is seen not to work. */
+  readonly onBroken: () => Promise<void>;
   /** How long a page may be starting; 0 for no limit. */
   readonly timeoutMs: number;
   readonly clock: Clock;
@@ -37,12 +40,13 @@ export interface PageWatch {
 
 /** Waits until the pages that worked before work again. Returns what is wrong with those that do not. */
 export async function watchPages(watch: PageWatch): Promise<string[]> {
-  const { before, followsFailure, read, print, timeoutMs, clock, signal } = watch;
+  const { before, followsFailure, read, print, onBroken, timeoutMs, clock, signal } = watch;
   const began = clock.steady();
   let awaited = before.filter((page) => works(page) || (followsFailure && fails(page)));
   const worked = new Set(before.filter(works).map(({ url }) => url));
   /** What each page last gave, and since when it has been in that state. */
   const states = new Map<string, { state: string; since: number }>();
+  let wasBroken = false;
   for (let isFirst = true; ; isFirst = false) {
     const pages = await read().catch((error): FirstPage[] =>
       awaited.map(({ url, service }) => ({ url, service, error: messageOf(error) })),
@@ -80,6 +84,10 @@ export async function watchPages(watch: PageWatch): Promise<string[]> {
       return true;
     });
     if (failures.length > 0 || awaited.length === 0) return failures;
+    if (!wasBroken && awaited.some(({ status }) => status !== undefined)) {
+      wasBroken = true;
+      await onBroken();
+    }
     await sleep(clock, POLL_MS, signal);
   }
 }
@@ -111,7 +119,8 @@ export async function beginPageCheck(
   target: EngineAddress,
   stack: string,
   services: readonly ComparedService[],
-  { timeoutMs = DEFAULT_WAIT_MS, signal }: { readonly timeoutMs: number | undefined; readonly signal: AbortSignal },
+  lock: Pick<DeployLock, "finish" | "signal">,
+  timeoutMs = DEFAULT_WAIT_MS,
 ): Promise<() => Promise<boolean>> {
   const print = (line: string) => void writeStdout(`${printableLine(line)}\n`);
   const read = () => readPages(target, stack);
@@ -121,7 +130,11 @@ export async function beginPageCheck(
   const { releases = [] } = before.some(fails) ? await listReleases(target, stack) : {};
   const followsFailure = releases.find(({ result }) => result === "ready" || result === "failed")?.result === "failed";
   return async () => {
-    const failures = await watchPages({ before, followsFailure, read, print, timeoutMs, clock: systemClock, signal });
+    // The managers see only healthy tasks, so they would count the release as ready if this client were interrupted.
+    const onBroken = () => lock.finish("failed");
+    const { signal } = lock;
+    const watch = { before, followsFailure, read, print, onBroken, timeoutMs, clock: systemClock, signal };
+    const failures = await watchPages(watch);
     if (failures.length === 0) return true;
     const lines = [
       "",

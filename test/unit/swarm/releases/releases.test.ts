@@ -557,6 +557,28 @@ for (const isStopped of [false, true]) {
   });
 }
 
+test("a failure is final only once its client has gone, and is then no rollback's target", async (t) => {
+  const world = await swarm(t);
+  await world.release({ web: { image: "app:1" } });
+  const awaitPage = async (image: string, recovers: boolean) => {
+    await using lock = new DeployLock(world.target, "shop", "ann", "deploy");
+    await lock.tryLock();
+    const plan = await world.plan({ web: { image } });
+    const start = { commit: "", changed: plan.order, awaited: plan.order, stopped: [] };
+    await lock.release(start, async () => void (await replayPlan(world.target, plan, {})));
+    await lock.finish("failed");
+    assert.match((await world.history()).at(-1) ?? "", /deploying$/);
+    if (recovers) await lock.finish("ready");
+  };
+  await awaitPage("app:2", true);
+  await awaitPage("app:3", false);
+  await world.run(60_000);
+  await world.release({ web: { image: "app:4" } });
+  assert.deepEqual(await world.history(), ["1 ready", "2 ready", "3 failed", "4 ready"]);
+  await world.rollBack();
+  assert.deepEqual(world.images("web"), ["app:2"]);
+});
+
 test("a deploy that replaces the only service keeps the history", async (t) => {
   const world = await swarm(t);
   await world.release({ web: { image: "app:1" } });
