@@ -84,7 +84,7 @@ before(async () => {
   await shell("for node in manager second; do docker node update --availability pause $node; done");
   assert.doesNotMatch(await shell("cd shop && skein deploy --yes # on third"), /failed to copy/);
   rmSync(join(scratch, "shop"), { recursive: true });
-  const trial = { services: { db: server("data") }, volumes: { data: {} } };
+  const trial = { services: { db: server("data", { image: "alpine" }) }, volumes: { data: {} } };
   writeFileSync(join(scratch, "trial/compose.yaml"), stringify(trial));
   await shell("cd trial && skein deploy --yes # on third");
   await shell(CREATE_STAGING);
