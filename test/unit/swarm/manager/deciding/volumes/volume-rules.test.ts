@@ -417,7 +417,7 @@ for (const when of ["before", "after"])
     const world = await databaseSwarm(t);
     const idle = await world.deploy({ name: "idle" });
     const elsewhere = `node.id!=${world.task(idle).nodeId}`;
-    await world.update(idle, scale(0));
+    await world.update(idle, scale(0n));
     const db = await world.deploy({ constraints: [elsewhere] });
     const { nodeId } = world.task(db);
     if (when === "before") await remove(world, idle);
