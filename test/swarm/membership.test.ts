@@ -1,7 +1,7 @@
 /** Nodes that are removed, and joins that stall or fail, with real etcd and TLS. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -155,6 +155,26 @@ test("a node that was removed while it was off learns of it after a CA rotation,
   const channel = unverifiedConnection(addr);
   const response = channel.client(Nodes).checkRemoval({ nodeId: workerId, proof: "guess" }, {});
   assert.equal((await response.finally(() => channel.close())).proof, "");
+});
+
+test("a node that joined after the restored backup says so, and its remedy makes it a member again", async () => {
+  const { admit, manager } = await newSwarm();
+  const restored = new Host(manager.port);
+  await manager.node[Symbol.asyncDispose]();
+  cpSync(manager.stateDir, restored.stateDir, { recursive: true });
+  manager.node = manager.create({});
+  await manager.node.restore();
+  const worker = new Host(await freePort());
+  await admit(worker, "worker");
+  await manager.node[Symbol.asyncDispose]();
+  await restored.node.restore();
+
+  const error = await eventually("the worker reports an error", () => worker.node.local().error || false);
+  assert.match(error, /managers do not know this node.*docker swarm leave --force.*docker swarm join-token/);
+  await assert.rejects(admit(worker, "worker"), /already part of a swarm.*managers do not know this node/);
+  await worker.node.leave(true);
+  await admit(worker, "worker");
+  assert.deepEqual([worker.node.local().error, restored.node.control().nodes().length], ["", 2]);
 });
 
 test("a manager's join that fails leaves no node, and a member cannot withdraw", async () => {

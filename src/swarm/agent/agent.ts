@@ -19,7 +19,7 @@ import { type Clock, sleep } from "../../base/time/clock.ts";
 import { isDuplicateText } from "../status/duplicates.ts";
 import { HOST_SHUTDOWN_ERROR } from "../status/host-shutdown.ts";
 import { unreachedPlugin } from "../status/nat.ts";
-import { isRemovalRefusal } from "../status/removal.ts";
+import { isRemovalRefusal, isUnknownNodeRefusal } from "../status/removal.ts";
 import type { Executor } from "../types.ts";
 import { Attachments } from "./attachments.ts";
 import { HoldingsReporter } from "./holdings.ts";
@@ -86,6 +86,7 @@ export class Agent implements AsyncDisposable {
   #registeredAt: number | undefined;
   #managerAddr: string | undefined;
   #lastError: unknown;
+  #isUnknown = false;
   #loop: Promise<void> | undefined;
   #removalCheck: AbortController | undefined;
   /**
@@ -138,6 +139,11 @@ export class Agent implements AsyncDisposable {
   /** Whether the managers have removed this node. That ends with the next session, as after the restore of a backup. */
   get isRemoved(): boolean {
     return this.#host.removals.some(({ nodeId }) => nodeId === this.#options.nodeId);
+  }
+
+  /** Whether a manager has not found this node since its last session. That is no removal, so its tasks keep running. */
+  get isUnknown(): boolean {
+    return this.#isUnknown;
   }
 
   /** The "host:port" of the current session's manager. */
@@ -303,6 +309,7 @@ export class Agent implements AsyncDisposable {
     } catch (error) {
       if (!signal.aborted) {
         this.#lastError = error;
+        this.#isUnknown ||= isUnknownNodeRefusal(error);
         if (registered && connection && grpcCodeOf(error) === status.ABORTED) this.#reusable = { peer, connection };
         else remotes.observeKnown(peer, FAILURE_WEIGHT);
         log.warn("manager session closed", { manager: peer.addr, registered, error });
@@ -367,6 +374,7 @@ export class Agent implements AsyncDisposable {
       log.warn("the host reports no overlay driver: no task with an overlay network will be placed here");
     }
     this.#removalCheck?.abort();
+    this.#isUnknown = false;
     this.#sessionId = session.id;
     this.#registeredAt ??= this.#options.clock.steady();
     this.#managerAddr = peer.addr;

@@ -70,6 +70,11 @@ export const REMOVED =
   "This node was removed from the swarm, and has stopped its tasks. Their containers and volumes remain. " +
   `To use this host again, run "docker swarm leave --force" and join it as a new node. ${LEAVING_DELETES}`;
 
+export const UNKNOWN_NODE =
+  "The swarm's managers do not know this node, as happens if they were restored from a backup that is older than its join. " +
+  'Its tasks keep running, unmanaged. Run "docker swarm leave --force" here, which stops them and keeps their volumes, ' +
+  `then the command that "docker swarm join-token" prints on a manager. ${LEAVING_DELETES}`;
+
 export const removedElsewhere = (addr: string) =>
   `the manager at ${addr} has removed this node from its swarm, but this manager has a quorum and keeps running. ` +
   `If the swarm has split in two, choose the side to keep. Run "docker swarm leave --force" on the other side's nodes, and join them again. ${LEAVING_DELETES}`;

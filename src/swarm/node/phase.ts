@@ -71,6 +71,7 @@ function errorOf(phase: Phase, nowMs: number): string {
   if (phase.member.agent.isRemoved) return messages.REMOVED;
   // Check this early: an expired certificate otherwise shows up only as connection failures.
   if (phase.member.identity.expired(nowMs)) return messages.certificatesExpired().message;
+  if (phase.member.agent.isUnknown) return messages.UNKNOWN_NODE;
   const trouble = phase.member.manager?.trouble?.();
   if (trouble) return trouble.message;
   if (phase.member.startFailure) return messages.promotionWaits(phase.member.startFailure);

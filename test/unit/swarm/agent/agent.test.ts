@@ -255,6 +255,29 @@ describe("the agent", () => {
     await agent.close();
   });
 
+  it("reports that the managers do not know the node until its next session, and keeps its tasks", async () => {
+    const { agent, executor, manager, settle } = await start();
+    manager.last.assignments[0]?.push(complete(update({ case: "task", value: task("t1") })));
+    await settle();
+    manager.holdsRegistrations = true;
+    const states = [];
+    for (const [code, words] of [
+      [status.NOT_FOUND, "node not registered"],
+      [status.UNKNOWN, "node not found"],
+      [status.UNAVAILABLE, "connection refused"],
+    ] as const) {
+      manager.last.messages.fail(new GrpcError(code, words));
+      await settle(1_000);
+      states.push(agent.isUnknown);
+    }
+    assert.deepEqual(states, [false, true, true]);
+    assert.deepEqual([agent.isRemoved, executor.controllers.get("t1")?.calls.at(-1)], [false, "wait"]);
+    manager.last.messages.push(manager.message({}));
+    await settle();
+    assert.equal(agent.isUnknown, false);
+    await agent.close();
+  });
+
   it("reports its list of removed nodes with each session, and drops it under managers that send none", async () => {
     const { agent, manager, settle } = await start();
     const nodes = [{ nodeId: "n2", addr: "10.0.0.2", expiresAt: 1 }];

@@ -23,7 +23,7 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import { sleep } from "../../../../base/time/clock.ts";
 import { REMOVAL_KEY_BYTES } from "../../../ca/removal-proof.ts";
 import { lanAddressOf, natNodeAddress } from "../../../status/nat.ts";
-import { removalRefusal } from "../../../status/removal.ts";
+import { removalRefusal, unknownNodeRefusal } from "../../../status/removal.ts";
 import type { ObjectStore, StoreChange } from "../../../store/store.ts";
 import { endDeletedVolume, PinnedResourceLists } from "../../deciding/volumes/index.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../../common/defaults.ts";
@@ -282,7 +282,7 @@ export class Dispatcher {
     // A session opened during shutdown would start timers that are never cancelled.
     if (this.#closing.signal.aborted) throw new GrpcError(status.UNAVAILABLE, "the dispatcher is stopped");
     const node = this.#store.view.get("node", nodeId);
-    if (!node) throw new GrpcError(status.UNKNOWN, "node not found");
+    if (!node) throw unknownNodeRefusal();
     const description = reported && validDescription(reported);
     this.#budget.spend(nodeId, nodeWriteBytes({ ...node, description }));
     this.#refuseOutdated(nodeId, description, context.peer);
