@@ -8,6 +8,7 @@ import type { Clock } from "../../../../base/time/clock.ts";
 import { isRemovalProof, removalProof } from "../../../ca/removal-proof.ts";
 import { returnedHosts } from "../../../status/removal.ts";
 import type { ObjectStore } from "../../../store/store.ts";
+import { timestampMs } from "../../common/defaults.ts";
 import { memberAddresses, storedRemovals } from "./removal-lists.ts";
 
 const POLL_MS = 15_000;
@@ -23,15 +24,22 @@ export interface ReturnedHostsOptions {
   readonly log: Logger;
 }
 
+interface RemovalCall {
+  readonly addr: string;
+  readonly at: number;
+  /** The wall-clock time, for comparison with the creation of nodes. */
+  readonly date: number;
+}
+
 export class ReturnedHosts {
   readonly #options: ReturnedHostsOptions;
-  readonly #calls = new Map<string, { readonly addr: string; readonly at: number }>();
+  readonly #calls = new Map<string, RemovalCall>();
   readonly close: () => void;
 
   constructor(options: ReturnedHostsOptions) {
     const { clock, log } = options;
     this.#options = options;
-    for (const [nodeId, addr] of this.#recorded()) this.#calls.set(nodeId, { addr, at: clock.steady() });
+    for (const [nodeId, addr] of this.#recorded()) this.#noteCall(nodeId, addr);
     this.close = clock.every(POLL_MS, () => {
       this.#record().catch((error) => log.warn("failed to record a removed host that is back; retrying", { error }));
     });
@@ -39,11 +47,27 @@ export class ReturnedHosts {
 
   /** Returns the proof, or "" unless the request is a removed node's. */
   prove({ nodeId, nonce, proof }: Pick<CheckRemovalRequest, "nodeId" | "nonce" | "proof">, addr: string): string {
-    const { clock, clusterId, store } = this.#options;
+    const { clusterId, store } = this.#options;
     const key = store.view.get("cluster", clusterId)?.blacklistedCertificates[nodeId]?.removalKey;
     if (!key || !isRemovalProof(proof, key, "node", nonce)) return "";
-    this.#calls.set(nodeId, { addr, at: clock.steady() });
+    this.#noteCall(nodeId, addr);
     return removalProof(key, "manager", nonce);
+  }
+
+  #noteCall(nodeId: string, addr: string): void {
+    const { clock } = this.#options;
+    this.#calls.set(nodeId, { addr, at: clock.steady(), date: clock.now() });
+  }
+
+  /**
+   * Whether the host has left and joined again. Behind NAT its address says nothing, so a node of its name that was
+   * created since the call counts too. If that is another host, the next call shows it.
+   */
+  #hasRejoined(nodeId: string, { addr, date }: RemovalCall): boolean {
+    const { clusterId, store } = this.#options;
+    const hostname = store.view.get("cluster", clusterId)?.blacklistedCertificates[nodeId]?.hostname;
+    const newer = store.view.all("node").filter(({ meta }) => timestampMs(meta?.createdAt) > date);
+    return memberAddresses(store.view).has(addr) || newer.some(({ description }) => description?.hostname === hostname);
   }
 
   #recorded(): Map<string, string> {
@@ -56,10 +80,9 @@ export class ReturnedHosts {
     const back = new Map<string, string>();
     for (const { nodeId, addr } of storedRemovals(store.view, clusterId).nodes)
       if (addr && isSilent?.(addr) === false) back.set(nodeId, addr);
-    for (const [nodeId, { addr, at }] of this.#calls) {
-      // A host that has left and joined again is a member at the address from which it asked.
-      if (clock.steady() - at > CALL_TTL_MS || memberAddresses(store.view).has(addr)) this.#calls.delete(nodeId);
-      else back.set(nodeId, addr);
+    for (const [nodeId, call] of this.#calls) {
+      if (clock.steady() - call.at > CALL_TTL_MS || this.#hasRejoined(nodeId, call)) this.#calls.delete(nodeId);
+      else back.set(nodeId, call.addr);
     }
     const recorded = this.#recorded();
     if (recorded.size === back.size && [...back].every(([nodeId, addr]) => recorded.get(nodeId) === addr)) return;

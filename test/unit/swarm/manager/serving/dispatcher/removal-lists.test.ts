@@ -78,3 +78,22 @@ test("a removed host is recorded as back while it gossips or asks with its key",
   assert.deepEqual(await after(16_000), [], "it has left and joined again");
   hosts.close();
 });
+
+test("a host behind NAT is no longer back once it has joined again, but a namesake hides no host that still asks", async () => {
+  const { clock, store } = await swarm();
+  const hosts = new ReturnedHosts({ store, clusterId: "c", clock, log: nullLogger });
+  const nonce = randomBytes(16);
+  const ask = () => hosts.prove({ nodeId: "gone", nonce, proof: removalProof(removalKey, "node", nonce) }, "192.0.2.1");
+  const isBackAfterJoin = async (hostname: string) => {
+    const node = create(NodeSchema, { id: `${clock.now()}`, description: { hostname }, status: { addr: "240.0.0.1" } });
+    await clock.advanceAsync(1_000);
+    await store.update((tx) => tx.create("node", node));
+    await clock.advanceAsync(16_000);
+    return returnedHosts(store.view.get("cluster", "c") ?? {}).length > 0;
+  };
+  ask();
+  assert.deepEqual([await isBackAfterJoin("neighbour"), await isBackAfterJoin("worker-3")], [true, false]);
+  ask();
+  assert.equal(await isBackAfterJoin("another"), true);
+  hosts.close();
+});
