@@ -92,7 +92,7 @@ if (dashes < 0 && files.some((file) => /\/(https|default-encryption-site)\.ts$/.
   await httpsArchive("proxy");
 }
 if (dashes < 0 && files.some((file) => file.endsWith("-site.ts"))) await dumpImagesArchive();
-if (dashes < 0 && files.some((file) => file.endsWith("-tutorials.ts")))
+if (dashes < 0 && files.some((file) => /-(tutorials|nat)\.ts$/.test(file)))
   for (const collection of collections) await archiveOf(imageCache, collection);
 for (const name of ["SKEIN_LAB_DOCKERD", FLAGS_VARIABLE]) {
   if (process.env[name]) made += `export ${name}='${process.env[name]}'\n`;

@@ -9,8 +9,10 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
+import { imageCache } from "../../../src/lab/demo.ts";
+import { archiveOf } from "../../../src/lab/image/library.ts";
 import { runCommand } from "../../../src/lab/process.ts";
-import { doctorReport } from "../../support/doctor.ts";
+import { doctorReport, dropOnInput } from "../../support/doctor.ts";
 import { ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { enter, publicIp, shellIn } from "../../support/internet.ts";
 import type { TestLab } from "../../support/lab.ts";
@@ -19,6 +21,7 @@ import { type NatHost, type NatSite, natAddresses, natSite, restartRouter, route
 import { boxes, boxOf, flood, marker, printLosses, reaches } from "../traffic.ts";
 import { assertEncrypted, Wire } from "../wire.ts";
 
+const NEW_ADDRESS = publicIp(32);
 const workers = ["home-1", "home-2", "office"] as const;
 const nodes = ["manager", ...workers] as const;
 const across = { net: "app", from: "home-1", to: "office" };
@@ -106,6 +109,11 @@ before(async () => {
   lab = site.lab;
   for (const name of ["home", "office"] as const)
     await restartRouter(site.routers[name], routerAddresses[name], "random");
+  // The managers admit the sites only to the two documented ports.
+  const fromSites = `ip saddr ${routerAddresses.home}-${NEW_ADDRESS}`;
+  const others = ["tcp dport != 2377", "udp dport != 51872", "meta l4proto != { tcp, udp }"];
+  for (const host of ["manager", "backup"])
+    await dropOnInput(lab, host, ...others.map((match) => `${fromSites} ${match}`));
   await docker("swarm", "init");
 });
 after(async () => {
@@ -158,6 +166,27 @@ test("show and trace say which path is in use, and the doctor finds no fault", a
     texts.filter((text) => /^(data-path|gossip|mtu|nodes|manager-port|forwarding)/.test(text)),
     [],
   );
+});
+
+test("the tutorial's three tiers run across the sites, and count the requests to every node", async () => {
+  const tiers = [
+    { name: "redis", host: "home-2", args: ["redis"] },
+    { name: "node", host: "office", args: ["nvbeta/node"] },
+    { name: "nginx", host: "home-1", args: ["--publish=1080:80", "nvbeta/swarm_nginx"] },
+  ];
+  for (const { name, host, args } of tiers) {
+    await lab.ok(host, "load", "--quiet", "--input", await archiveOf(imageCache, "large"));
+    await create(name, `--constraint=node.hostname==${host}`, ...args);
+  }
+  const counts = new Set<string>();
+  for (const host of nodes) {
+    const request = () => lab.in(host, "curl", "-sfm5", `http://${natAddresses[host]}:1080/`);
+    counts.add(
+      await eventually(`${host} serves the page`, async () => /viewed \d+/.exec((await request()).stdout)?.[0]),
+    );
+  }
+  assert.equal(counts.size, nodes.length);
+  await docker("service", "rm", ...tiers.map(({ name }) => name));
 });
 
 test("exec, logs and a volume move reach from one site to the other", async () => {
@@ -248,9 +277,9 @@ test("a worker follows a change of its public address, and its pinned task keeps
   const database = () => lab.ok("office", "ps", "-q", "--filter", "name=db");
   const running = await eventually("the database runs", async () => (await database()) || false);
   const stop = await flood(lab, [across]);
-  await restartRouter(site.routers.office, publicIp(32), "kept");
-  await awaitPath("manager", "office", `direct, to ${publicIp(32)}:`);
-  await awaitPath("home-1", "office", `direct, to ${publicIp(32)}:`);
+  await restartRouter(site.routers.office, NEW_ADDRESS, "kept");
+  await awaitPath("manager", "office", `direct, to ${NEW_ADDRESS}:`);
+  await awaitPath("home-1", "office", `direct, to ${NEW_ADDRESS}:`);
   await eventually(
     "the manager reaches its daemon",
     async () => (await lab.try("manager", "exec", "db.1", "true")).code === 0,
