@@ -304,7 +304,10 @@ test("a removed worker that comes back is ignored, although its neighbour on the
   // It keeps its tasks, its keys and its LAN, and does not learn of its removal.
   await shellIn(
     site.net.host("home-2"),
-    "nft 'table ip cut { chain out { type filter hook output priority 0; tcp dport 2377 drop; }; }'",
+    `nft 'table ip cut {
+      chain out { type filter hook output priority 0; tcp dport 2377 drop; }
+      chain in { type filter hook input priority 0; tcp sport 2377 drop; }
+    }'`,
   );
   await docker("node", "rm", "--force", "home-2");
   for (const host of ["manager", "home-1", "office"])
