@@ -423,4 +423,14 @@ export const trials: Record<string, Scenario> = {
       { fault: "partition", host: "a", seconds: 10 },
     ],
   },
+  "a slot keeps its version on data to which a deploy has returned that version": {
+    seed: 820259,
+    stack: { a: { replicas: 3, healthCheck: true, mount: "volume", stay: false, monitor: 90 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" } },
+      { do: "deploy the first file" },
+      { do: "edit and deploy", service: "a", change: { mistyped: true } },
+      { do: "drain", host: "w1" },
+    ],
+  },
 };

@@ -193,6 +193,15 @@ const slotsNeverGoBack: Invariant = (swarm, fail) => {
     if (!swarm.isPrompt(created) || swarm.didSince(0, "restore")) return;
     const { name, definition } = swarm.intentOf(service);
     if (prerequisiteOf(name, definition)) return;
+    // Once a deploy has started the task's version on the data again, only the starts after that one count.
+    const returnedAt = Math.max(
+      ...swarm.historyOf(service.id).map((other) => {
+        const process = swarm.containers.get(other.id);
+        const isReturn =
+          isLaterVersion(other, task) && mayBeSameRelease(task.spec, other.spec) && !isKept(swarm, other);
+        return isReturn && process && sharesData(container, process) ? (process.startedAt ?? 0) : 0;
+      }),
+    );
     const newer = swarm.historyOf(service.id).find((other) => {
       const process = swarm.containers.get(other.id);
       const times = swarm.timesOf(other);
@@ -206,7 +215,7 @@ const slotsNeverGoBack: Invariant = (swarm, fail) => {
         !rolloutOf(swarm, service).startFirst &&
         !other.startFirst &&
         times.givenUp >= created;
-      return hasTakenSlot || sharesData(container, process);
+      return hasTakenSlot || (sharesData(container, process) && process.startedAt > returnedAt);
     });
     if (newer) fail(`${taskName(task)} returns to an earlier version after ${taskName(newer)} has started`);
   });
