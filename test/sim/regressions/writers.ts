@@ -244,4 +244,12 @@ export const writers: Record<string, Scenario> = {
     },
     steps: [],
   },
+  "a replica that has yet to be separated does not return to its version on a volume that the release has used": {
+    seed: 1000068,
+    stack: { a: { replicas: 2, mount: "volume", multipleWriters: true } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { replicaVolumes: "separate" } },
+      { outside: "the old versions stop working", service: "a" },
+    ],
+  },
 };

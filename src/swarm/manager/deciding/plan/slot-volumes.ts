@@ -8,6 +8,8 @@ export interface SlotVolumes {
   constraintsWithData(task: Task): string[] | undefined;
   /** Says what the service's spec would wait for in the task's slot, if the task's own version need not wait. */
   blockedWait(task: Task): string | undefined;
+  /** Whether there is such a wait, and the task's replacement keeps its version for it. */
+  keepsVersionWhileBlocked(task: Task): boolean;
   /** Whether a volume move has taken a pending task's data to a node that only the service's spec allows. */
   cannotFollowData(task: Task): boolean;
   /** Whether the task's slot was released from its data while the spec has a constraint that the task lacks. */

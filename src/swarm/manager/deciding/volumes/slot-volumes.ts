@@ -12,7 +12,7 @@ import {
   mountedPins,
   pinInputs,
 } from "./pins/excluded-data.ts";
-import { blockedUpdateWait } from "./placement/blocked-updates.ts";
+import { blockedUpdateOf } from "./placement/blocked-updates.ts";
 import { precedingSlots } from "./pins/pins.ts";
 import { inputsFrom, type OrchestratorInputs } from "../plan/inputs.ts";
 
@@ -21,7 +21,8 @@ export function slotVolumes(service: Service, view: Reader): SlotVolumes {
   return {
     dataWait: (task) => dataWaitText(task, inputs),
     constraintsWithData: (task) => constraintsWithData(task, inputs),
-    blockedWait: (task) => blockedUpdateWait(task, service, view),
+    blockedWait: (task) => blockedUpdateOf(task, service, view)?.text,
+    keepsVersionWhileBlocked: (task) => blockedUpdateOf(task, service, view)?.keepsVersion === true,
     cannotFollowData: (task) => cannotFollowData(task, inputs),
     isReleasedForUpdate: (task) => isReleasedForUpdate(task, inputs),
     isBoundToNode: (task) =>

@@ -74,7 +74,7 @@ export function withEarlierVersion(
 
 function whileDataIsAwaited(model: Task, world: OrchestratorInputs): EarlierVersion | undefined {
   const isUnwanted = isRollingBack(world.service) && hasStoppedWorking(model, world);
-  const isBlocked = !isUnwanted && world.volumes.blockedWait(model) !== undefined;
+  const isBlocked = !isUnwanted && world.volumes.keepsVersionWhileBlocked(model);
   const constraints = world.volumes.constraintsWithData(model) ?? (isBlocked ? constraintsIn(model.spec) : undefined);
   return constraints && { model, constraints };
 }

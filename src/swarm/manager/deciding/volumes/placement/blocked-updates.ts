@@ -1,6 +1,7 @@
 /**
  * An update whose new task would wait for another writer, or for volumes on different nodes, takes no slot. The slot's
- * replacements keep its version meanwhile, so that a crash or a backup does not leave it stopped. This module is pure.
+ * replacements keep its version meanwhile, so that a crash or a backup does not leave it stopped. Neither does an update
+ * take a replica that has yet to get its own volume. This module is pure.
  */
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -57,8 +58,14 @@ function directoryWait(task: Task, next: Task, service: Service, view: Reader) {
   return left.length > 0 ? splitDataWait([...left, ...bound], nameOf(service), view) : undefined;
 }
 
+interface BlockedUpdate {
+  readonly text: string;
+  /** Not on a volume that the slot shares with a lower one: the update goes ahead there, and may migrate the data. */
+  readonly keepsVersion: boolean;
+}
+
 /** Says what the service's spec would wait for in the slot of `task`, whose own version has run and need not wait. */
-export function blockedUpdateWait(task: Task, service: Service, view: Reader): string | undefined {
+export function blockedUpdateOf(task: Task, service: Service, view: Reader): BlockedUpdate | undefined {
   if (!stays(service) || isJob(service) || task.desiredState === TaskState.REMOVE) return undefined;
   if (!hasStarted(task) && !task.keptVersion && !task.predecessor) return undefined;
   const waitOf = (version: Task) => {
@@ -66,7 +73,9 @@ export function blockedUpdateWait(task: Task, service: Service, view: Reader): s
     return writerWait(version, service, bound, view) ?? splitDataWait(bound, nameOf(service), view);
   };
   const next = { ...modelTask(service), slot: task.slot };
-  const wait = waitOf(next) ?? directoryWait(task, next, service, view) ?? separationWait(next, service, view);
+  const wait = waitOf(next) ?? directoryWait(task, next, service, view);
+  const text = wait ?? separationWait(next, service, view);
   // A slot that was released for this update has no data with which its version could keep running.
-  return wait && !waitOf(task) && !isReleasedForUpdate(task, pinInputs(service, view)) ? wait : undefined;
+  if (!text || waitOf(task) || isReleasedForUpdate(task, pinInputs(service, view))) return undefined;
+  return { text, keepsVersion: wait !== undefined };
 }

@@ -98,10 +98,9 @@ export function separationWait(task: Task, service: Service, view: Reader): stri
   );
 }
 
-/** A slot that ran is restarted even if it is not separate yet. Only its update waits. */
+/** A slot that ran is restarted even if it is not separate yet. Only a task with a new version waits. */
 export function replicaWait(task: Task, service: Service, view: Reader): string | undefined {
   if (!isFurtherReplica(task, service, view)) return undefined;
-  return (
-    furtherReplicaWait(task, service, view) ?? (task.predecessor ? undefined : separationWait(task, service, view))
-  );
+  const isRestart = task.predecessor !== undefined && !task.displaces;
+  return furtherReplicaWait(task, service, view) ?? (isRestart ? undefined : separationWait(task, service, view));
 }

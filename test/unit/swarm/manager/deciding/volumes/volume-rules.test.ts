@@ -300,6 +300,21 @@ test("a replica that still shares a volume keeps its version under `separate`, u
   assert.deepEqual([new Set(runningOn(world, app)).size, world.task(app).nodeId], [2, home]);
 });
 
+test("a replica that still shares a volume under `separate` starts neither version on it after the first has been updated", async (t) => {
+  const world = await databaseSwarm(t);
+  const app = await world.deploy({ image: "app", replicas: 2, labels: { "skein.replica.volumes": "shared" } });
+  const home = world.task(app).nodeId;
+  await world.update(app, (spec) => [label(SEPARATE), force].forEach((change) => void change(spec)));
+  await world.run(30_000);
+  for (const { id, slot } of world.running(app.id)) if (slot === 2n) world.exit(id, 1);
+  await world.run(30_000);
+  assert.deepEqual(runningOn(world, app), [home]);
+  assert.match(errors(world, app), /db\.2 shares volume data with db\.1.*'skein service release db\.2'/);
+  await world.control.releaseSlots([{ serviceId: app.id, slot: 2n }]);
+  await world.run(30_000);
+  assert.equal(new Set(runningOn(world, app)).size, 2);
+});
+
 const scalings: [string, Options, object, number, number][] = [
   ["wait", {}, {}, 1, 1],
   ["wait under skein deploy", { labels: { ...STAY, "skein.replica.volumes": "shared" } }, {}, 1, 1],
