@@ -145,6 +145,7 @@ export const pinsOf = (swarm: Observer, task: Task): VolumePin[] =>
 export const runsAtItsData = (swarm: Observer, task: Task): boolean =>
   task.status?.state === TaskState.RUNNING &&
   !neverRestarts(task) &&
+  swarm.intentOf(task).definition.stay === true &&
   pinsOf(swarm, task).some(
     ({ source, nodeId, provisional }) =>
       nodeId === task.nodeId && !provisional && mountSourcesOf(task).includes(source),

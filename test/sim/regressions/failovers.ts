@@ -233,4 +233,12 @@ export const failovers: Record<string, Scenario> = {
       { fault: "leader change", wait: 60 },
     ],
   },
+  "a task of an unpinned service fails over, although its pin remains": {
+    seed: 1010082,
+    stack: { a: { mount: "directory", stay: true, replicas: 2 } },
+    steps: [
+      { do: "unpin", service: "a" },
+      { fault: "power loss", host: "w1", seconds: 45 },
+    ],
+  },
 };
