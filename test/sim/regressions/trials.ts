@@ -433,4 +433,12 @@ export const trials: Record<string, Scenario> = {
       { do: "drain", host: "w1" },
     ],
   },
+  "a slot keeps its version when the pin's label is removed, if the service is pinned by default": {
+    seed: 1010712,
+    stack: { a: { mount: "volume", stay: true } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { stay: null }, wait: 0 },
+      { fault: "power loss", host: "a", seconds: 45 },
+    ],
+  },
 };

@@ -69,13 +69,15 @@ function bringsNewWriter(swarm: Observer, task: Task, service: Service): boolean
 const hasItsNetworks = (task: Task, { spec }: Service): boolean =>
   (task.spec?.networks ?? []).every(({ target }) => spec?.task?.networks.some((network) => network.target === target));
 
-const hasPinLabel = (annotations: Task["serviceAnnotations"]) => annotations?.labels["skein.placement.stay"] === "true";
+const keepsItsPin = (swarm: Observer, task: Task, service: Service): boolean =>
+  !swarm.intentOf(task).definition.stay ||
+  swarm.intentOf(service).definition.stay ||
+  service.spec?.mode.case === "global";
 
 const publishAddressIn = (annotations: Task["serviceAnnotations"]) => annotations?.labels["skein.publish.address"];
 
 /** No deploy has allowed the task's version on other nodes, networks, ports or addresses. */
-const staysWithinItsSpec = (task: Task, { spec, pinned }: Service): boolean =>
-  (!hasPinLabel(task.serviceAnnotations) || hasPinLabel(spec?.annotations) || pinned || spec?.mode.case === "global") &&
+const staysWithinItsSpec = (task: Task, { spec }: Service): boolean =>
   publishAddressIn(task.serviceAnnotations) === publishAddressIn(spec?.annotations) &&
   (task.spec?.placement?.constraints ?? []).every((text) => spec?.task?.placement?.constraints.includes(text)) &&
   (spec?.task?.networks ?? []).every(({ target }) => task.spec?.networks.some((own) => own.target === target)) &&
@@ -89,6 +91,7 @@ function canRunAgain(swarm: Observer, task: Task, service: Service): boolean {
     Boolean(image.includes("@") || imagePin || registryImage?.digest) &&
     secrets.every(({ secretId }) => swarm.view.get("secret", secretId)) &&
     hasItsNetworks(task, service) &&
+    keepsItsPin(swarm, task, service) &&
     staysWithinItsSpec(task, service)
   );
 }
@@ -155,6 +158,7 @@ const keptVersionsAreJustified: Invariant = (swarm, fail) =>
     if (passedAt(swarm, service) < swarm.decidedSince) return refuse("although the rollout has passed");
     const last = swarm.neighboursOf(task).before.findLast((other) => isSameVersion(other, task));
     if (last && !hasItsNetworks(last, service)) return refuse("although the service has left one of its networks");
+    if (last && !keepsItsPin(swarm, last, service)) return refuse("although the service is no longer pinned");
     if (last && !staysWithinItsSpec(last, service)) return refuse("on nodes, networks or ports that it never had");
     const [crashed, restart] = swarm.neighboursOf(task).before.slice(-2);
     if (!crashed || !restart || !hasExited(crashed) || !hasExited(restart) || swarm.predatesRestore(crashed)) return;
