@@ -19,6 +19,7 @@ import {
   type Observer,
   REACTION_MS,
   reasonOf,
+  replicasOf,
   taskName,
 } from "./observer.ts";
 import { watchPenalties } from "./penalties.ts";
@@ -29,6 +30,7 @@ import {
   isOutdated,
   isVolumeTaken,
   joinsItsReplicas,
+  keepsReplicasApart,
   meetsConstraints,
   missingBindSource,
   mountSourceOf,
@@ -59,6 +61,16 @@ export const placementHolds: Invariant = (swarm, fail) =>
     if (rival) fail(`${taskName(task)} gets the generic resource of ${taskName(rival)}`);
   });
 
+/** Whether the task is beside the only replica that its pinned service has had, whether or not that has written a file. */
+function joinsSingleReplica(swarm: Observer, task: Task): boolean {
+  const service = swarm.serviceOf(task);
+  if (!service || keepsReplicasApart(service) || !swarm.intentOf(task).definition.stay) return false;
+  const wasSingle = swarm.services.since(service.id, 0).some((stored) => stored && replicasOf(stored) === 1);
+  const replicas = swarm.historyOf(service.id).filter((other) => other.id !== task.id && other.nodeId !== "");
+  const isHere = (other: Task) => other.nodeId === task.nodeId && mountSourceOf(other) === mountSourceOf(task);
+  return wasSingle && replicas.length > 0 && replicas.every(isHere);
+}
+
 function mayFollowData(swarm: Observer, task: Task): boolean {
   if (mountSourceOf(task) === "") return false;
   if (swarm.intentOf(task).name === JOB) return true;
@@ -66,7 +78,7 @@ function mayFollowData(swarm: Observer, task: Task): boolean {
   const { machine } = swarm.cluster.host(hostNameOf(task.nodeId));
   if (swarm.intentOf(task).definition.stay && describeSimVolume(machine, mountSourceOf(task))?.files) return true;
   const { stay, multipleWriters } = swarm.intentOf(task).definition;
-  if (stay && (multipleWriters || groupOf(swarm, task).length > 0)) return true;
+  if ((stay && (multipleWriters || groupOf(swarm, task).length > 0)) || joinsSingleReplica(swarm, task)) return true;
   const isRelated = (one: Task) =>
     swarm.slotOf(one) === swarm.slotOf(task) ||
     ((one.serviceId !== task.serviceId || joinsItsReplicas(task)) && mountSourceOf(one) === mountSourceOf(task));

@@ -125,4 +125,12 @@ export const placement: Record<string, Scenario> = {
       { do: "scale", service: "a", replicas: 3 },
     ],
   },
+  "further replicas join a single pinned one whose disk is late": {
+    seed: 1012204,
+    stack: { a: { mount: "volume" } },
+    steps: [
+      { fault: "late disk", host: "a", seconds: 45 },
+      { do: "scale", service: "a", replicas: 3 },
+    ],
+  },
 };
