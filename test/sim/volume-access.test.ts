@@ -11,6 +11,7 @@ import { inject } from "./scenario/faults.ts";
 import { imageName } from "./scenario/workload.ts";
 import { disturb, faults, operations } from "./volume-moves/disturbances.ts";
 import { DATABASE, database, DatabaseWorld, VOLUME } from "./volume-moves/database.ts";
+import { runScript } from "./volume-rules/script.ts";
 
 const start = (world: DatabaseWorld, ...given: Parameters<DatabaseWorld["jobSpec"]>) =>
   world.call("POST", "/services/create", world.jobSpec(...given));
@@ -71,6 +72,16 @@ test("stopped: a job that waits for another one names it, and the service runs m
     assert.ok(world.isRunning());
     await world.call("DELETE", "/services/dump");
     assert.equal(stateOf(await ended(world)), TaskState.COMPLETE);
+  });
+});
+
+test("a job that waits for a volume of two replicas names their node once", async () => {
+  await runScript({ a: { mount: "volume", replicas: 2, multipleWriters: true } }, async (world) => {
+    const home = world.homeOf("a");
+    await world.play({ do: "pause", host: home });
+    await world.play({ do: "run a job", service: "a", access: "live" });
+    const [task] = world.swarm.view.all("task").filter(({ jobIteration }) => jobIteration);
+    assert.ok(task && reasonOf(task).startsWith(`waiting for volume a_data on ${home}: `), task && reasonOf(task));
   });
 });
 

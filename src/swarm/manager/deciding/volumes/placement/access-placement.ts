@@ -65,7 +65,7 @@ export function placeAccessJob(task: Task, all: NodeInfo[], now: number, view: R
   if (placed.placements.length > 0 || isFree) return placed;
   if (sites.length === 0 && held.length > 0) return refuse(heldText(`volume ${held[0]?.source}`));
   const places = [...followed].map(
-    ([volume, found]) => `volume ${volume} on ${found.map((pin) => pin.hostname).join(" or ")}`,
+    ([volume, found]) => `volume ${volume} on ${[...new Set(found.map((pin) => pin.hostname))].join(" or ")}`,
   );
   const isUp = sites.some(({ node }) => !isLost(node));
   return refuse(`waiting for ${places.join(" and ")}${isUp ? `: ${placed.explanation}` : ""}`);
