@@ -356,4 +356,29 @@ export const drains: Record<string, Scenario> = {
       { fault: "power loss", host: "m1", seconds: 10 },
     ],
   },
+  "a rebalance reports a cancelled move whose task has left the history": {
+    seed: 1003798,
+    stack: {
+      a: { replicas: 3, startFirst: true, parallelism: 2, rollback: { startFirst: true, parallelism: 1, delay: 8 } },
+      b: {
+        replicas: 4,
+        startFirst: true,
+        parallelism: 0,
+        rollback: { startFirst: true, parallelism: 1, delay: 3, monitor: 1, failureRatio: 0.5 },
+      },
+    },
+    historyLimit: 1,
+    steps: [
+      { fault: "partition", host: "a", seconds: 45 },
+      { do: "scale", service: "a", replicas: 5, wait: 4 },
+      { fault: "container crash", host: "a" },
+      { do: "edit and deploy", service: "a", change: { program: "server", mistyped: false }, wait: 40 },
+      { do: "rollback", service: "a", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { program: "server", mistyped: false }, wait: 40 },
+      { do: "rollback", service: "a", wait: 0 },
+      { fault: "power loss", host: "a", seconds: 10, wait: 0 },
+      { do: "rebalance", wait: 0 },
+      { fault: "power loss", host: "m1", seconds: 1 },
+    ],
+  },
 };

@@ -149,7 +149,7 @@ function* taskEntries(task: Task, old: Task, view: Reader): Generator<JournalEnt
   if (isRefused(task) && !isRefused(old)) yield info("task cannot start yet", { ...fields, reason: task.status?.err });
   if (hasBegunMove(task) && !hasBegunMove(old))
     yield info("task is moving", { ...fields, to: nodeName(task.move?.to) });
-  if (task.move?.cancelled && !old.move?.cancelled)
+  if (task.move?.cancelled && old.move?.cancelled === "")
     yield warning("task move cancelled", { ...fields, reason: task.move.cancelled });
   if (stateOf(task) === stateOf(old) || !exitReason(task)) return;
   if (stateOf(task) !== TaskState.COMPLETE) yield warning("task failed", { ...fields, reason: exitReason(task) });

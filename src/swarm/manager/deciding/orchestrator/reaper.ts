@@ -42,10 +42,16 @@ function surplusHistory(slot: readonly Task[], limit: number): Task[] {
   return past.slice(0, slot.length - limit);
 }
 
-/** Chooses the task that inherits the failure count of a slot's deleted tasks, preferably one that has ended too. */
+/** Chooses the task that inherits what is shown of a slot's deleted tasks, preferably one that has ended too. */
 function heirAmong(kept: readonly Task[]): Task | undefined {
   const sorted = kept.toSorted(byAge);
   return sorted.findLast(isOver) ?? sorted.at(-1);
+}
+
+/** The report of a rebalance would otherwise lose the slot, and could show a cancelled move as a success. */
+function withCancelledRebalanceOf({ move }: Task, heir: Task): Task {
+  if (!move?.cancelled || !move.requestedAt || heir.move) return heir;
+  return { ...heir, move: { ...move, to: "", begunAt: undefined } };
 }
 
 export class Reaper {
@@ -124,8 +130,8 @@ export class Reaper {
       const task = tx.get("task", id);
       const heir = tx.get("task", heirs.get(id) ?? "");
       if (!task) return;
-      const updated = heir && withFailuresOf(task, heir, this.#clock.now());
-      if (updated) tx.update("task", updated);
+      const updated = heir && withCancelledRebalanceOf(task, withFailuresOf(task, heir, this.#clock.now()) ?? heir);
+      if (updated && updated !== heir) tx.update("task", updated);
       tx.remove("task", id);
       // Nothing is known of an orphaned task's end, so its slot starts afresh.
       const service = stateOf(task) === TaskState.ORPHANED && tx.get("service", task.serviceId);
