@@ -441,4 +441,14 @@ export const trials: Record<string, Scenario> = {
       { fault: "power loss", host: "a", seconds: 45 },
     ],
   },
+  "a slot in the batch stays there while it waits for its own volume": {
+    seed: 1014192,
+    stack: { a: { replicas: 2, mount: "volume", multipleWriters: true, monitor: 20 } },
+    steps: [
+      { do: "back up" },
+      { do: "edit and deploy", service: "a", change: {}, wait: 4 },
+      { do: "edit and deploy", service: "a", change: { replicaVolumes: "separate" } },
+      { do: "release", service: "a", slot: 2, wait: 60 },
+    ],
+  },
 };

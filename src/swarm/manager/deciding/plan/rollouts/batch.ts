@@ -29,12 +29,15 @@ const OVERLAP_MS = 5_000;
 
 const batchOf = memoize(({ batch }: Rollout) => new Set(batch));
 
-/** A slot leaves the batch when it is removed, or when the update cannot reach it: it would block the batch forever. */
+/**
+ * A slot leaves the batch when it is removed, or when the update cannot reach it: it would block the batch forever. One
+ * that waits for its own volume stays, because the update needs its release anyway.
+ */
 export function isInBatch(slot: Slot, world: OrchestratorInputs): boolean {
   if (!batchOf(world.rollout).has(slot.key) || slot.phase === "removed") return false;
   if (isGlobal(world.service)) return getsNewTask(world.node(slot.place.nodeId), world.service);
   const task = taskOf(slot);
-  return !task || !(world.volumes.dataWait(task) || world.volumes.blockedWait(task));
+  return !task || !(world.volumes.dataWait(task) || world.volumes.keepsVersionWhileBlocked(task));
 }
 
 /** Where the old tasks outlast a trial, a new one that does not is the release's fault. */
