@@ -4,6 +4,9 @@
  *     bin/node test/sim/sweep.ts --seed N --rounds N
  *
  * It shrinks no scenario, which costs as much as 300 seeds. Replay a failing seed with `sim/seeds` for that.
+ *
+ * Each full garbage collection discards the optimized code that refers to a finished run. With 3 GB to spare, Node.js's
+ * options `--initial-old-space-size=3000 --min-semi-space-size=32` make those rare, and a sweep faster.
  */
 import { inspect } from "node:util";
 import { applyFlags } from "../support/flags.ts";
