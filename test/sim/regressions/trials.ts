@@ -423,4 +423,32 @@ export const trials: Record<string, Scenario> = {
       { fault: "partition", host: "a", seconds: 10 },
     ],
   },
+  "a slot keeps its version on data to which a deploy has returned that version": {
+    seed: 820259,
+    stack: { a: { replicas: 3, healthCheck: true, mount: "volume", stay: false, monitor: 90 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" } },
+      { do: "deploy the first file" },
+      { do: "edit and deploy", service: "a", change: { mistyped: true } },
+      { do: "drain", host: "w1" },
+    ],
+  },
+  "a slot keeps its version when the pin's label is removed, if the service is pinned by default": {
+    seed: 1010712,
+    stack: { a: { mount: "volume", stay: true } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { stay: null }, wait: 0 },
+      { fault: "power loss", host: "a", seconds: 45 },
+    ],
+  },
+  "a slot in the batch stays there while it waits for its own volume": {
+    seed: 1014192,
+    stack: { a: { replicas: 2, mount: "volume", multipleWriters: true, monitor: 20 } },
+    steps: [
+      { do: "back up" },
+      { do: "edit and deploy", service: "a", change: {}, wait: 4 },
+      { do: "edit and deploy", service: "a", change: { replicaVolumes: "separate" } },
+      { do: "release", service: "a", slot: 2, wait: 60 },
+    ],
+  },
 };
