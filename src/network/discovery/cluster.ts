@@ -551,9 +551,11 @@ export class GossipCluster {
   }
 
   peers(networkId?: string): { name: string; address: string }[] {
-    const gossip = this.#gossip;
-    const counts = ({ name, address }: { name: string; address: string }) =>
-      name === gossip?.name || !this.#removed.ignores(address);
-    return gossip?.peers(networkId).filter(counts) ?? [];
+    return this.#gossip?.peers(networkId).filter((peer) => !this.isRemoved(peer)) ?? [];
+  }
+
+  /** Whether this node ignores that other member of gossip. */
+  isRemoved({ name, address }: { readonly name: string; readonly address: string }): boolean {
+    return name !== this.#gossip?.name && this.#removed.ignores(address);
   }
 }

@@ -6,10 +6,10 @@ import { hostOfAddress } from "../../base/net/host-port.ts";
 import { domainLabels, HTTPS_PROXY, isProxyNetwork } from "../../base/net/https-labels.ts";
 import { lacksRoute } from "../../base/net/route-probe.ts";
 import { dialTcp, GOSSIP_PORT, probePort } from "../../base/net/tcp-probe.ts";
-import type { Gossip } from "../../gossip/types.ts";
 import { boundSockets } from "../../kernel/sockets/sockdiag.ts";
 import type { SandboxDns } from "../dns/sandbox-dns.ts";
 import type { Core } from "../core.ts";
+import type { GossipCluster } from "../discovery/cluster.ts";
 import { type SandboxState, sandboxKey } from "../state.ts";
 import type { GossipPorts, PortListeners, ResolverCheck } from "./types.ts";
 
@@ -23,13 +23,16 @@ const RESOLVER = "127.0.0.11";
  * address order.
  */
 export async function gossipPorts(
-  gossip: Gossip | undefined,
+  cluster: Pick<GossipCluster, "gossip" | "isRemoved">,
   managers: readonly string[],
   dial = dialTcp,
 ): Promise<GossipPorts> {
+  const { gossip } = cluster;
   if (!gossip) return { members: 0, peers: [] };
   const own = gossip.address;
-  const live = gossip.members().filter(({ state }) => state === "alive" || state === "suspect");
+  const live = gossip
+    .members()
+    .filter((it) => (it.state === "alive" || it.state === "suspect") && !cluster.isRemoved(it));
   const nameAt = new Map(live.toSorted((a, b) => b.sinceMs - a.sinceMs).map(({ address, name }) => [address, name]));
   const following = [...nameAt.keys()].sort((a, b) => Number(a < own) - Number(b < own) || (a < b ? -1 : 1));
   const addresses = [...new Set([...managers.map(hostOfAddress), ...following])].filter((address) => address !== own);

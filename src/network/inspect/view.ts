@@ -118,7 +118,7 @@ export class View implements NetworkView {
   };
 
   readonly gossipPorts = (managers: readonly string[]) =>
-    gossipPorts(this.#parts.cluster.gossip, managers, hostDialer(this.#parts.core));
+    gossipPorts(this.#parts.cluster, managers, hostDialer(this.#parts.core));
 
   readonly listeners = () => listeners(this.#parts.core);
 
@@ -233,7 +233,7 @@ export class View implements NetworkView {
     count.set(own, localEndpoints(core.world, networkId).length);
     // Gossip knows a node's gossip address; its data path address comes from its records.
     const pathOf = new Map(elsewhere.map(({ announcedBy, host }) => [announcedBy.node, host]));
-    const members = gossip?.peers(networkId) ?? [];
+    const members = cluster.peers(networkId);
     const hosts = members.map(({ name, address }): NetworkHost => {
       const self = name === gossip?.name;
       const at = self ? own : (pathOf.get(name) ?? address);

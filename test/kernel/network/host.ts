@@ -102,6 +102,10 @@ const special: Record<string, (args: unknown[]) => unknown> = {
   },
   repairs: () => controller.view.repairs(),
   gossip: () => controller.view.gossip(),
+  knownHosts: async () => ({
+    probed: (await controller.view.gossipPorts([])).peers.map(({ address }) => address),
+    listed: (await controller.view.networks()).flatMap(({ hosts = [] }) => hosts.map(({ address }) => address)),
+  }),
   refusedTunnels: () => controller.view.refusedTunnels(),
   trace: ([id, to]) =>
     controller

@@ -78,6 +78,13 @@ test("a removed node's records and packets are ignored", async (t) => {
     await isAdmitted();
   });
 
+  await t.test("also by the doctor's probes and in a network's list of hosts", async () => {
+    assert.deepEqual(await h1.call("knownHosts"), { probed: [h2.address], listed: [h1.address, h2.address] });
+    await remove("n2", "");
+    await isIgnored();
+    assert.deepEqual(await h1.call("knownHosts"), { probed: [], listed: [h1.address] });
+  });
+
   await t.test("through a restart without a manager", async () => {
     await remove("n2", h2.address);
     await isIgnored();
