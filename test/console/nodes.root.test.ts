@@ -429,6 +429,8 @@ test("the plan of a promotion shows the fault tolerance, and applying it creates
   const dialog = page.getByRole("dialog");
   await dialog.getByText("2 managers instead of 1: none may fail").waitFor();
   assert.equal((await spec("worker-2")).Role, "worker", "nothing is done yet");
+  // A promoted node replaces its session, and cannot be asked meanwhile.
+  browser.expectFailures(/^GET \/api\/nodes\/\w+\/status 503$/);
   await apply(dialog);
   await page.getByRole("button", { name: "Demote …" }).waitFor();
   await eventually("worker-2 manages", async () => {
@@ -437,6 +439,7 @@ test("the plan of a promotion shows the fault tolerance, and applying it creates
   });
   // The node serves the manager API.
   await eventually("it knows the nodes", async () => (await lab.try("worker-2", "node", "ls", "-q")).code === 0);
+  await page.getByText(/Linux \S+, \d+ of \d+ containers? running/).waitFor();
 
   await open("/nodes/worker-1");
   await page.getByRole("button", { name: "Promote …" }).click();
