@@ -68,7 +68,7 @@ test("a slot gives up its volumes on a removed node only if all of them are the 
     slot("lost", "removed", "shop_data"),
     slot("down", "down", "shop_data"),
     slot("external", "removed", "shop_data", "archive"),
-    slot("stranger", "removed", "blog_data"),
+    slot("foreign", "removed", "blog_data"),
   ];
   const declared = ["shop_data", "archive"].map((name) => ({ name, external: name === "archive" }));
   const lost = lostSlots(slots, { project: "shop", declared, services: [], slots: [] });
